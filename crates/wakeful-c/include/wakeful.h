@@ -18,12 +18,17 @@
 // A time without an end.
 #define WAKEFUL_FOREVER 18446744073709551615ull
 
-// The library libzmq, with its own threads. Only it can use keys. In a build without libzmq, this default means the
-// direct transport.
-#define WAKEFUL_TRANSPORT_LIBZMQ 0
-
 // The engine's own sockets, without a thread. Only they can use TLS.
 #define WAKEFUL_TRANSPORT_DIRECT 1
+
+// The library libzmq, with its own threads. Only it can use keys.
+#define WAKEFUL_TRANSPORT_LIBZMQ 2
+
+// Calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
+#define WAKEFUL_FLUSH_DEFERRED 1
+
+// Each call between turns leaves at once.
+#define WAKEFUL_FLUSH_IMMEDIATE 2
 
 // The result of a call. Later versions may add codes.
 enum wakeful_status
@@ -129,7 +134,8 @@ enum wakeful_event_kind
     WAKEFUL_EVENT_DESCRIPTORS_EXHAUSTED = 13,
     // It has them again, after the time `value`.
     WAKEFUL_EVENT_DESCRIPTORS_FREE = 14,
-    // The last event. The host has left `value` replies and `other_value` requests unfinished.
+    // The last event. The host has left `value` replies and `other_value` requests unfinished. `is_complete` is 1
+    // after a drain or relocation that nothing has cut short. If it is 0, accepted work may be lost.
     WAKEFUL_EVENT_STOPPED = 15,
     // A call that would block is worth trying again: to the channel `name`, or else to `peer`.
     WAKEFUL_EVENT_WRITABLE = 16,
@@ -163,24 +169,24 @@ enum wakeful_event_kind
     // News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
     // `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
     WAKEFUL_EVENT_NAMES = 29,
-    // The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
-    // time has run out first.
+    // The drain of the session listener `name` is over. `is_complete` and `value` are 1 if all its sessions are closed, and 0
+    // if the time has run out first.
     WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
     // `peer` is gone for `reason`, with `text`, but at least `value` of its records still wait for this host. They come
     // first, and then `WAKEFUL_EVENT_LOST`. `wakeful_close` gives them up. If nothing waits, this event does not come.
     WAKEFUL_EVENT_DISCONNECTED = 31,
     // The publisher `peer` is gone, but records of it still wait. `WAKEFUL_EVENT_PUBLISHER_LOST` follows them.
     WAKEFUL_EVENT_PUBLISHER_DISCONNECTED = 32,
-    // The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
-    // has got all earlier messages or published records, and has answered every request. It is 0 if the time has run out
-    // first, or if something may be lost, as when a peer has crashed.
+    // The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `is_complete` and `value`
+    // are 1 if the host has got all earlier messages or published records, and has answered every request. They are 0 if the
+    // time has run out first, or if something may be lost, as when a peer has crashed.
     WAKEFUL_EVENT_DRAINED = 33,
     // The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
     // the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
     // publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is older than 0.1.5, or is
-    // behind a ZeroMQ proxy.
+    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is another
+    // implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 };
 #ifndef __cplusplus
@@ -231,7 +237,7 @@ enum wakeful_flag
     // Client, mesh node: a call goes to the member with the fewest pending requests. A message also counts
     // the unconfirmed messages.
     WAKEFUL_FLAG_FEWEST_PENDING = 2,
-    // Server, mesh node: peers without flow control are refused.
+    // Server, mesh node: peers that speak only the base protocol, without flow control, are refused.
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
     // Server, mesh node: the host gets no request whose caller has given up.
     WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS = 8,
@@ -259,10 +265,16 @@ enum wakeful_flag
     // Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
     // Server, mesh node: a request is declined if its caller has given up, or if it has waited for three quarters of the time that
-    // it had left, or in overload for a quarter. `request_wait_max` replaces both limits. This is the default after `wakeful_recommend`.
+    // it had left, or in overload for a quarter. `request_wait_max` replaces both limits. This is the default.
     WAKEFUL_FLAG_SHED_LOAD = 16384,
-    // Server, mesh node: turns off the load shedding that it would inherit. Not with `WAKEFUL_FLAG_SHED_LOAD`.
+    // Server, mesh node: turns off load shedding. Not with `WAKEFUL_FLAG_SHED_LOAD`.
     WAKEFUL_FLAG_NO_SHED_LOAD = 32768,
+    // Client, mesh node, subscriber: in `wakeful_follow_names`, an address that has left the answer stays for as long as its peer
+    // serves. That suits a name server that gives another part of the addresses each time.
+    WAKEFUL_FLAG_STICKY_NAMES = 65536,
+    // Client, mesh node, subscriber: `wakeful_follow_names` dials the IPv6 addresses of a name only while none of its IPv4
+    // addresses connects. A subscriber of a classic channel would otherwise get each record twice.
+    WAKEFUL_FLAG_ONE_FAMILY = 131072,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -567,7 +579,7 @@ typedef struct wakeful_tls {
     wakeful_text server_name;
 } wakeful_tls;
 
-// The settings of an engine. Begin with `wakeful_recommend`.
+// The settings of an engine.
 typedef struct wakeful_config {
     uint32_t size;
     // The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
@@ -578,7 +590,8 @@ typedef struct wakeful_config {
     uint64_t share_bytes_max;
     // How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     uint64_t share_time_max;
-    // The budget of `wakeful_turn`, with the host's callback. Default 2 ms; 100 us to 100 ms.
+    // The budget of `wakeful_turn`, with the host's callback. Unless it is set, events that wait may take 25 ms more.
+    // Default 2 ms; 100 us to 100 ms.
     uint64_t receiving_time_max;
     // What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     uint64_t pause_bytes_max;
@@ -604,11 +617,11 @@ typedef struct wakeful_config {
     uint64_t spin_time_max;
     // Makes the engine's random choices repeatable, for tests. Without it, each engine draws its own.
     uint64_t seed;
-    // `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
+    // `WAKEFUL_TRANSPORT_DIRECT`, which is the default, or `WAKEFUL_TRANSPORT_LIBZMQ`.
     uint32_t transport;
-    // 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
-    uint32_t deferred_flush;
-    // Added to that budget while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
+    // `WAKEFUL_FLUSH_DEFERRED`, which is the default, or `WAKEFUL_FLUSH_IMMEDIATE`.
+    uint32_t flush;
+    // Added to the budget of a turn while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
     uint64_t tls_time_max;
     // Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
     const struct wakeful_tls *tls;
@@ -629,8 +642,6 @@ typedef struct wakeful_config {
     uint64_t shared_memory_bytes_max;
     // The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     uint64_t ring_bytes;
-    // 1 if registrations inherit the recommended bounds of their queues, and load shedding. `wakeful_recommend` sets it.
-    uint64_t inherit_recommended;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -709,6 +720,8 @@ typedef struct wakeful_event {
     // An explanation for people.
     struct wakeful_bytes text;
     const struct wakeful_packet *packet;
+    // At the end of a drain: 1 if it has lost nothing, and otherwise 0.
+    uint64_t is_complete;
 } wakeful_event;
 
 // Handles one event, on the thread of the turn. It must return: no exception or `longjmp` may leave it.
@@ -821,15 +834,16 @@ typedef struct wakeful_registration {
     // * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     uint32_t message_bytes_max;
     // Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    // It replaces a publisher's 64 MiB of `wakeful_recommend`. Default `published_records_max`; 2 to 1,000,000.
+    // It replaces the 64 MiB that a publisher on the direct transport has for each subscriber.
+    // Default `published_records_max`; 2 to 1,000,000.
     uint32_t queue_records_max;
     // The bytes in the queue of each connection.
     //
     // * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
-    //   the 8 MiB of `wakeful_recommend`. Default none; from 1.
-    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces a publisher's
-    //   64 MiB of `wakeful_recommend`. Any other queue counts each record as the largest, and on a numbered channel as
-    //   at least 32 KiB. Default none; from 16 KiB.
+    //   the bound. Default 8 MiB; from 1.
+    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces the 64 MiB
+    //   that a publisher on the direct transport has for each subscriber. Any other queue counts each record as the largest,
+    //   and on a numbered channel as at least 32 KiB. Default none; from 16 KiB.
     // * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     uint64_t queue_bytes_max;
     // Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
@@ -864,7 +878,7 @@ typedef struct wakeful_registration {
     // Session listener: how long a client may send no packet and have no open request. Default none; 10 ms to 24 h.
     uint64_t idle_time_max;
     // Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
-    // roles `WAKEFUL_TRANSPORT_DIRECT`.
+    // roles the direct transport.
     const struct wakeful_tls *tls;
     // Server, client, mesh node: the ceiling of its receive windows. Default that of the engine; 64 KiB to 1 GiB.
     uint32_t window_bytes_max;
@@ -1061,20 +1075,17 @@ wakeful_status wakeful_peer_of_request(struct wakeful_engine *engine, uint64_t r
 // Returns the version of the library, as a static text.
 const char *wakeful_version(void);
 
-// Puts the recommended set-up into a config: it sets `transport` to the direct one, and `deferred_flush` and
-// `inherit_recommended` to 1. It changes no other field. To turn a part off, set its field afterwards.
-//
-// Registrations then inherit these settings, unless they have their own:
-//
-// * Server, client, mesh node: a `queue_bytes_max` of 8 MiB.
-// * Server, mesh node: `WAKEFUL_FLAG_SHED_LOAD`.
-// * Publisher on the direct transport: a queue of 64 MiB for each subscriber, unless it has `WAKEFUL_FLAG_KEEP_LATEST`.
+// Checks the size of a config, and changes nothing.
 wakeful_status wakeful_recommend(struct wakeful_config *config);
 
-// Makes an engine with nothing registered. `config` may be null.
+// Makes an engine with nothing registered. `config` may be null, for the defaults.
 wakeful_status wakeful_engine_new(const struct wakeful_config *config, struct wakeful_engine **engine);
 
-// Stops and frees an engine, which may be null. Waits up to 1 s for its last records. Not inside a callback.
+// Stops and frees an engine, which may be null. Call it before the program ends, or its last records may be lost. Not
+// inside a callback.
+//
+// It waits while those records are still leaving, but not for their confirmations. It gives up after 2 s in which no byte
+// has moved, and after 5 s in all, with a warning in the log. A host that must not wait so long calls `wakeful_stop` first.
 wakeful_status wakeful_engine_free(struct wakeful_engine *engine);
 
 // Does the work that is due, and calls `on_event` for each event. It does not wait for input. `report` may be null.
@@ -1135,8 +1146,7 @@ wakeful_status wakeful_register(struct wakeful_engine *engine,
                                 const char **bound,
                                 const char **bound_completion);
 
-// Removes a registration, and ends its connections gracefully. Either role of sessions removes both the listener and
-// the dialler of that name. Not inside a callback.
+// Removes a registration, and ends its connections gracefully. Not inside a callback.
 wakeful_status wakeful_unregister(struct wakeful_engine *engine, uint32_t role, wakeful_text name);
 
 // Replaces the endpoints that a client, a mesh node or a subscriber dials. Those in both lists stay connected.
@@ -1253,8 +1263,8 @@ wakeful_status wakeful_drain(struct wakeful_engine *engine, uint64_t time);
 // Works like `wakeful_drain`, but the host may still call mesh nodes by RID.
 wakeful_status wakeful_relocate(struct wakeful_engine *engine, uint64_t time);
 
-// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. Ask at
-// `WAKEFUL_EVENT_STOPPED` or later. If it is false then, accepted work may be lost.
+// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. That is the
+// `is_complete` of `WAKEFUL_EVENT_STOPPED`, and false before that event.
 wakeful_status wakeful_is_drain_complete(struct wakeful_engine *engine, bool *is_complete);
 
 // Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
@@ -1327,30 +1337,14 @@ void wakeful_waker_free(struct wakeful_waker *waker);
 // change ends the wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier
 // names of the registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
 // `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
+//
+// `WAKEFUL_FLAG_STICKY_NAMES` and `WAKEFUL_FLAG_ONE_FAMILY` of the registration choose among the addresses, so register first.
 wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     uint32_t role,
                                     wakeful_text name,
                                     const struct wakeful_remote *remotes,
                                     size_t remote_count,
                                     uint64_t interval);
-
-// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An address that
-// has left the answer stays for as long as its peer serves.
-wakeful_status wakeful_follow_names_sticky(struct wakeful_engine *engine,
-                                           uint32_t role,
-                                           wakeful_text name,
-                                           const struct wakeful_remote *remotes,
-                                           size_t remote_count,
-                                           uint64_t interval);
-
-// Like `wakeful_follow_names`, but the IPv6 addresses of a name are dialled only while none of its IPv4 addresses
-// connects. A subscriber of a classic channel would otherwise get each record twice.
-wakeful_status wakeful_follow_names_one_family(struct wakeful_engine *engine,
-                                               uint32_t role,
-                                               wakeful_text name,
-                                               const struct wakeful_remote *remotes,
-                                               size_t remote_count,
-                                               uint64_t interval);
 
 // Replaces the TLS of a registration that has it, for all later connections. Existing ones stay. Either role of
 // sessions means both the listener and the dialler of that name.

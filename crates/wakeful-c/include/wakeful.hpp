@@ -53,12 +53,8 @@ Struct sized() noexcept {
     return value;
 }
 
-// Returns a config with the recommended set-up: `wakeful::Engine engine(wakeful::recommended());`
-inline wakeful_config recommended() {
-    auto config = sized<wakeful_config>();
-    check(wakeful_recommend(&config));
-    return config;
-}
+// Returns a config with the defaults, as `sized` does.
+inline wakeful_config recommended() noexcept { return sized<wakeful_config>(); }
 
 namespace hpp_detail {
 
@@ -371,7 +367,8 @@ struct Bound {
 
 // A handler is any callable that takes a `const Event&`. If it throws, it still gets the other events of the turn,
 // and the turn then throws the first exception. A request that it has neither answered nor claimed by then is declined
-// as an internal failure. A handler must not destroy its engine.
+// as an internal failure. A handler must not destroy its engine. The destructor waits for the last records, as
+// `wakeful_engine_free` does.
 class Engine {
 public:
     Engine() : Engine(sized<wakeful_config>()) {}
@@ -394,14 +391,6 @@ public:
     void follow_names(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
                       Time interval = Time::zero()) {
         check(wakeful_follow_names(get(), role, name, remotes, count, nanos(interval)));
-    }
-    void follow_names_sticky(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
-                             Time interval = Time::zero()) {
-        check(wakeful_follow_names_sticky(get(), role, name, remotes, count, nanos(interval)));
-    }
-    void follow_names_one_family(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
-                                 Time interval = Time::zero()) {
-        check(wakeful_follow_names_one_family(get(), role, name, remotes, count, nanos(interval)));
     }
 
     template <class Handler>

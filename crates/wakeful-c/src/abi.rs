@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{ptr, slice};
 
 use smallvec::SmallVec;
-use wakeful::{Rid, SendError};
+use wakeful::{Deadline, Rid, SendError};
 
 use crate::status::{Result, invalid, null};
 
@@ -117,6 +117,10 @@ pub(crate) fn offer<T>(place: Option<&mut MaybeUninit<T>>, value: T) {
 
 pub(crate) fn time_limit(nanos: u64) -> Option<Duration> {
     (nanos != WAKEFUL_FOREVER).then(|| Duration::from_nanos(nanos))
+}
+
+pub(crate) fn deadline(nanos: u64) -> Deadline {
+    time_limit(nanos).map_or(Deadline::Never, Deadline::After)
 }
 
 pub(crate) fn nanos(time: Duration) -> u64 {

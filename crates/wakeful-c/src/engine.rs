@@ -1,27 +1,35 @@
 //! The life of an engine: its start, its loop, what it shows, and its end.
 
 use std::ffi::{c_char, c_int, c_void};
-use std::mem::{MaybeUninit, offset_of};
+use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use wakeful::{Engine, EngineBuilder, Report, Transport};
 
-use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit, wakeful_text};
+use crate::abi::{self, Growing, WAKEFUL_FOREVER, lookup, nanos, need, time_limit, wakeful_text};
 use crate::event::wakeful_on_event;
 use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::host::Foreign;
 use crate::logs;
-use crate::status::{Result, guard, invalid, wakeful_status};
+use crate::status::{Result, guard, wakeful_status};
 use crate::tls::{read_tls, wakeful_tls};
 
-/// The library libzmq, with its own threads. Only it can use keys. In a build without libzmq, this default means the
-/// direct transport.
-pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
 /// The engine's own sockets, without a thread. Only they can use TLS.
 pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
+/// The library libzmq, with its own threads. Only it can use keys.
+pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 2;
 
-/// The settings of an engine. Begin with `wakeful_recommend`.
+/// Calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
+pub const WAKEFUL_FLUSH_DEFERRED: u32 = 1;
+/// Each call between turns leaves at once.
+pub const WAKEFUL_FLUSH_IMMEDIATE: u32 = 2;
+
+const TRANSPORTS: [(u32, Transport); 2] =
+    [(WAKEFUL_TRANSPORT_DIRECT, Transport::Direct), (WAKEFUL_TRANSPORT_LIBZMQ, Transport::Libzmq)];
+const IS_DEFERRED: [(u32, bool); 2] = [(WAKEFUL_FLUSH_DEFERRED, true), (WAKEFUL_FLUSH_IMMEDIATE, false)];
+
+/// The settings of an engine.
 #[repr(C)]
 pub struct wakeful_config {
     pub size: u32,
@@ -33,7 +41,8 @@ pub struct wakeful_config {
     pub share_bytes_max: u64,
     /// How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     pub share_time_max: u64,
-    /// The budget of `wakeful_turn`, with the host's callback. Default 2 ms; 100 us to 100 ms.
+    /// The budget of `wakeful_turn`, with the host's callback. Unless it is set, events that wait may take 25 ms more.
+    /// Default 2 ms; 100 us to 100 ms.
     pub receiving_time_max: u64,
     /// What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     pub pause_bytes_max: u64,
@@ -59,11 +68,11 @@ pub struct wakeful_config {
     pub spin_time_max: u64,
     /// Makes the engine's random choices repeatable, for tests. Without it, each engine draws its own.
     pub seed: u64,
-    /// `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
+    /// `WAKEFUL_TRANSPORT_DIRECT`, which is the default, or `WAKEFUL_TRANSPORT_LIBZMQ`.
     pub transport: u32,
-    /// 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
-    pub deferred_flush: u32,
-    /// Added to that budget while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
+    /// `WAKEFUL_FLUSH_DEFERRED`, which is the default, or `WAKEFUL_FLUSH_IMMEDIATE`.
+    pub flush: u32,
+    /// Added to the budget of a turn while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
     pub tls_time_max: u64,
     /// Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
     pub tls: *const wakeful_tls,
@@ -84,8 +93,6 @@ pub struct wakeful_config {
     pub shared_memory_bytes_max: u64,
     /// The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     pub ring_bytes: u64,
-    /// 1 if registrations inherit the recommended bounds of their queues, and load shedding. `wakeful_recommend` sets it.
-    pub inherit_recommended: u64,
 }
 
 /// What a turn has done.
@@ -113,8 +120,7 @@ unsafe impl Growing for wakeful_report {}
 
 impl wakeful_config {
     pub(crate) fn builder(&self) -> Result<EngineBuilder> {
-        let mut builder =
-            if self.inherit_recommended == 0 { EngineBuilder::new() } else { EngineBuilder::recommended() };
+        let mut builder = EngineBuilder::new();
         macro_rules! copy {
             ($convert:path: $($field:ident),*) => {$(
                 if self.$field != 0 {
@@ -126,15 +132,13 @@ impl wakeful_config {
         copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
         copy!(From::from: window_bytes_max, window_budget_bytes);
         copy!(Duration::from_nanos: share_time_max, retry_wait_max, spin_time_max, tls_time_max);
-        // As in a `Config`, the default budget counts as unset.
-        if self.receiving_time_max != 2_000_000 {
-            copy!(Duration::from_nanos: receiving_time_max);
+        copy!(Duration::from_nanos: receiving_time_max);
+        if self.transport != 0 {
+            builder = builder.transport(lookup(&TRANSPORTS, self.transport, "transport")?);
         }
-        builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {
-            WAKEFUL_TRANSPORT_LIBZMQ => Transport::default(),
-            WAKEFUL_TRANSPORT_DIRECT => Transport::Direct,
-            _ => return Err(invalid("config", "no transport has this number")),
-        });
+        if self.flush != 0 {
+            builder = builder.deferred_flush(lookup(&IS_DEFERRED, self.flush, "flush")?);
+        }
         builder =
             builder.strict_budget(self.strict_budget != 0).reserve_connections(self.reserve_connections);
         builder = builder.cap_retransmission(self.uncapped_retransmission == 0);
@@ -157,7 +161,7 @@ impl wakeful_config {
 }
 
 #[allow(clippy::disallowed_methods, reason = "this crate is a host, and C cannot name an `Instant`")]
-pub(crate) fn now() -> Instant {
+fn now() -> Instant {
     Instant::now()
 }
 
@@ -167,29 +171,14 @@ pub extern "C" fn wakeful_version() -> *const c_char {
     concat!(env!("CARGO_PKG_VERSION"), "\0").as_ptr().cast()
 }
 
-/// Puts the recommended set-up into a config: it sets `transport` to the direct one, and `deferred_flush` and
-/// `inherit_recommended` to 1. It changes no other field. To turn a part off, set its field afterwards.
-///
-/// Registrations then inherit these settings, unless they have their own:
-///
-/// * Server, client, mesh node: a `queue_bytes_max` of 8 MiB.
-/// * Server, mesh node: `WAKEFUL_FLAG_SHED_LOAD`.
-/// * Publisher on the direct transport: a queue of 64 MiB for each subscriber, unless it has `WAKEFUL_FLAG_KEEP_LATEST`.
+/// Checks the size of a config, and changes nothing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_recommend(config: *mut wakeful_config) -> wakeful_status {
-    guard(|| {
-        // SAFETY: The caller's promise.
-        let (given, write) = unsafe { (abi::read(config, "config")?, abi::writer(config, "config")?) };
-        if (given.size as usize) <= offset_of!(wakeful_config, inherit_recommended) {
-            return Err(invalid("config", "size is too small; set it to the size of the struct"));
-        }
-        let transport = WAKEFUL_TRANSPORT_DIRECT;
-        write(wakeful_config { transport, deferred_flush: 1, inherit_recommended: 1, ..given });
-        Ok(())
-    })
+    // SAFETY: The caller's promise.
+    guard(|| unsafe { abi::read(config, "config") }.map(drop))
 }
 
-/// Makes an engine with nothing registered. `config` may be null.
+/// Makes an engine with nothing registered. `config` may be null, for the defaults.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_engine_new(
     config: *const wakeful_config,
@@ -207,7 +196,11 @@ pub unsafe extern "C" fn wakeful_engine_new(
     })
 }
 
-/// Stops and frees an engine, which may be null. Waits up to 1 s for its last records. Not inside a callback.
+/// Stops and frees an engine, which may be null. Call it before the program ends, or its last records may be lost. Not
+/// inside a callback.
+///
+/// It waits while those records are still leaving, but not for their confirmations. It gives up after 2 s in which no byte
+/// has moved, and after 5 s in all, with a warning in the log. A host that must not wait so long calls `wakeful_stop` first.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_engine_free(engine: *mut wakeful_engine) -> wakeful_status {
     guard(|| {

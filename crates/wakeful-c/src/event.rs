@@ -43,7 +43,8 @@ pub enum wakeful_event_kind {
     WAKEFUL_EVENT_DESCRIPTORS_EXHAUSTED = 13,
     /// It has them again, after the time `value`.
     WAKEFUL_EVENT_DESCRIPTORS_FREE = 14,
-    /// The last event. The host has left `value` replies and `other_value` requests unfinished.
+    /// The last event. The host has left `value` replies and `other_value` requests unfinished. `is_complete` is 1
+    /// after a drain or relocation that nothing has cut short. If it is 0, accepted work may be lost.
     WAKEFUL_EVENT_STOPPED = 15,
     /// A call that would block is worth trying again: to the channel `name`, or else to `peer`.
     WAKEFUL_EVENT_WRITABLE = 16,
@@ -77,24 +78,24 @@ pub enum wakeful_event_kind {
     /// News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
     /// `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
     WAKEFUL_EVENT_NAMES = 29,
-    /// The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
-    /// time has run out first.
+    /// The drain of the session listener `name` is over. `is_complete` and `value` are 1 if all its sessions are closed, and 0
+    /// if the time has run out first.
     WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
     /// `peer` is gone for `reason`, with `text`, but at least `value` of its records still wait for this host. They come
     /// first, and then `WAKEFUL_EVENT_LOST`. `wakeful_close` gives them up. If nothing waits, this event does not come.
     WAKEFUL_EVENT_DISCONNECTED = 31,
     /// The publisher `peer` is gone, but records of it still wait. `WAKEFUL_EVENT_PUBLISHER_LOST` follows them.
     WAKEFUL_EVENT_PUBLISHER_DISCONNECTED = 32,
-    /// The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
-    /// has got all earlier messages or published records, and has answered every request. It is 0 if the time has run out
-    /// first, or if something may be lost, as when a peer has crashed.
+    /// The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `is_complete` and `value`
+    /// are 1 if the host has got all earlier messages or published records, and has answered every request. They are 0 if the
+    /// time has run out first, or if something may be lost, as when a peer has crashed.
     WAKEFUL_EVENT_DRAINED = 33,
     /// The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
     /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
     /// publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is older than 0.1.5, or is
-    /// behind a ZeroMQ proxy.
+    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is another
+    /// implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 }
 
@@ -116,6 +117,8 @@ pub struct wakeful_event {
     /// An explanation for people.
     pub text: wakeful_bytes,
     pub packet: *const wakeful_packet,
+    /// At the end of a drain: 1 if it has lost nothing, and otherwise 0.
+    pub is_complete: u64,
 }
 
 /// Handles one event, on the thread of the turn. It must return: no exception or `longjmp` may leave it.
@@ -141,6 +144,7 @@ impl wakeful_event_kind {
             name: wakeful_bytes::NONE,
             text: wakeful_bytes::NONE,
             packet: ptr::null(),
+            is_complete: 0,
         }
     }
 }
@@ -156,6 +160,10 @@ impl wakeful_event {
 
     pub(crate) const fn values(self, value: u64, other_value: u64) -> Self {
         Self { value, other_value, ..self }
+    }
+
+    pub(crate) const fn complete(self, is_complete: bool) -> Self {
+        Self { is_complete: is_complete as u64, ..self }
     }
 
     pub(crate) fn name(self, name: &(impl AsRef<[u8]> + ?Sized)) -> Self {

@@ -2,6 +2,7 @@
 //! calls go to the outbox that the engine has lent, and the engine itself is out of reach.
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::ffi::c_char;
 use std::ptr::NonNull;
 
@@ -22,6 +23,8 @@ pub struct wakeful_engine {
     pub(crate) ids: RefCell<Ids>,
     /// The host names of registrations. Never borrowed while foreign code runs.
     pub(crate) followers: RefCell<Vec<(Registration, Follower)>>,
+    /// The flags of the registrations that say how to follow their names.
+    pub(crate) name_flags: RefCell<HashMap<Registration, u64>>,
     /// The texts that the last call has returned.
     texts: RefCell<[Option<String>; 2]>,
 }
@@ -60,6 +63,7 @@ impl wakeful_engine {
             has_panicked: Cell::new(false),
             ids: RefCell::default(),
             followers: RefCell::default(),
+            name_flags: RefCell::default(),
             texts: RefCell::default(),
         }
     }

@@ -182,7 +182,8 @@ impl<'a> Foreign<'a> {
             }
             Event::Drained { registration, is_complete, .. } => {
                 let (role, name) = role_and_name(registration);
-                WAKEFUL_EVENT_DRAINED.event().name(name).values(is_complete.into(), role as u64)
+                let event = WAKEFUL_EVENT_DRAINED.event().name(name).complete(is_complete);
+                event.values(is_complete.into(), role as u64)
             }
             Event::Failed { topology, endpoint, failure, attempt, .. } => {
                 let event =
@@ -192,8 +193,9 @@ impl<'a> Foreign<'a> {
             Event::Stalled { unwatched } => WAKEFUL_EVENT_STALLED.event().value(nanos(unwatched)),
             Event::DescriptorsExhausted => WAKEFUL_EVENT_DESCRIPTORS_EXHAUSTED.event(),
             Event::DescriptorsFree { lasted } => WAKEFUL_EVENT_DESCRIPTORS_FREE.event().value(nanos(lasted)),
-            Event::Stopped { unfinished, .. } => {
-                WAKEFUL_EVENT_STOPPED.event().values(unfinished.replies as u64, unfinished.requests as u64)
+            Event::Stopped { unfinished, is_complete, .. } => {
+                let event = WAKEFUL_EVENT_STOPPED.event().complete(is_complete);
+                event.values(unfinished.replies as u64, unfinished.requests as u64)
             }
             Event::Writable { peer: Some(peer), .. } => WAKEFUL_EVENT_WRITABLE.about(self.peer(peer)),
             Event::Writable { topology, channel, .. } => {
@@ -282,7 +284,7 @@ impl<'a> Foreign<'a> {
             }
             SessionEvent::Drained { channel, is_complete, .. } => {
                 let event = WAKEFUL_EVENT_SESSIONS_DRAINED.event().name(channel.as_str());
-                self.tell(outbox, &event.value(is_complete.into()));
+                self.tell(outbox, &event.value(is_complete.into()).complete(is_complete));
             }
             _ => {}
         }

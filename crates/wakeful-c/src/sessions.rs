@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use wakeful::{NoRoute, Outbox, Packet, SendError, SessionId};
 
-use crate::abi::{self, Growing, List, array, lookup, need, offer, wakeful_bytes, wakeful_text};
+use crate::abi::{self, Growing, List, array, deadline, lookup, need, offer, wakeful_bytes, wakeful_text};
 use crate::answers::Answer;
 use crate::handle::{enter, wakeful_engine, with_outbox};
-use crate::state::deadline;
 use crate::status::{Result, gone, wakeful_status};
 use crate::values::{CLOSE_REASONS, CODECS};
 

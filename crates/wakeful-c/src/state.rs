@@ -2,12 +2,10 @@
 
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
-use std::time::Instant;
 
 use wakeful::{HostState, KeyPair, Pressure, RegisterError, Secret, Weight};
 
-use crate::abi::{lookup, need, time_limit, wakeful_bytes, wakeful_text};
-use crate::engine::now;
+use crate::abi::{deadline, lookup, need, wakeful_bytes, wakeful_text};
 use crate::handle::{wakeful_engine, with_outbox};
 use crate::role::named;
 use crate::status::{Result, guard, invalid, wakeful_status};
@@ -18,10 +16,6 @@ use crate::values::STATES;
 pub struct wakeful_key_pair {
     pub public_key: [c_char; 41],
     pub secret_key: [c_char; 41],
-}
-
-pub(crate) fn deadline(time: u64) -> Option<Instant> {
-    time_limit(time).map(|time| now() + time)
 }
 
 fn pressure(is_paused: bool) -> Pressure {
@@ -72,8 +66,8 @@ pub extern "C" fn wakeful_relocate(engine: Option<&wakeful_engine>, time: u64) -
     with_outbox(engine, |outbox| Ok(outbox.relocate(deadline(time))?))
 }
 
-/// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. Ask at
-/// `WAKEFUL_EVENT_STOPPED` or later. If it is false then, accepted work may be lost.
+/// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. That is the
+/// `is_complete` of `WAKEFUL_EVENT_STOPPED`, and false before that event.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_is_drain_complete(
     engine: Option<&wakeful_engine>,

@@ -4,11 +4,14 @@
 //! must take both bounds, and refuse their neighbours. The `Debug` text of a builder shows its default.
 
 use std::ffi::CStr;
+use std::time::Duration;
 
-use wakeful::{FILTER_BYTES_MAX, NAME_BYTES_MAX, SECRET_BYTES_MAX, SERVES_MAX, TOPIC_BYTES_MAX};
+use wakeful::{
+    EngineBuilder, FILTER_BYTES_MAX, NAME_BYTES_MAX, SECRET_BYTES_MAX, SERVES_MAX, TOPIC_BYTES_MAX, Transport,
+};
 
-use crate::abi::{Growing, wakeful_bytes, wakeful_text};
-use crate::engine::{WAKEFUL_TRANSPORT_DIRECT, wakeful_config};
+use crate::abi::{Growing, nanos, wakeful_bytes, wakeful_text};
+use crate::engine::{WAKEFUL_FLUSH_IMMEDIATE, WAKEFUL_TRANSPORT_LIBZMQ, wakeful_config};
 use crate::registration::wakeful_flag::WAKEFUL_FLAG_SERVERS_LATER;
 use crate::registration::wakeful_registration;
 use crate::role::wakeful_role::{
@@ -18,7 +21,7 @@ use crate::status::WAKEFUL_ERROR_INVALID;
 
 const HEADER: &str = include_str!("../include/wakeful.h");
 /// Fields that are no amounts.
-const CHOICES: [&str; 11] = [
+const CHOICES: [&str; 10] = [
     "size",
     "role",
     "flags",
@@ -26,10 +29,9 @@ const CHOICES: [&str; 11] = [
     "generation",
     "seed",
     "transport",
-    "deferred_flush",
+    "flush",
     "uncapped_retransmission",
     "strict_budget",
-    "inherit_recommended",
 ];
 const DAY: u64 = 86_400_000_000_000;
 
@@ -99,7 +101,7 @@ impl Settings for wakeful_registration {
 }
 
 fn config() -> wakeful_config {
-    wakeful_config { transport: WAKEFUL_TRANSPORT_DIRECT, ..Growing::zeroed() }
+    Growing::zeroed()
 }
 
 fn end(role: wakeful_role) -> wakeful_registration {
@@ -185,6 +187,22 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_an_engine() 
             shared_memory_bytes_max ring_bytes;
     };
     check("wakeful_config", &makers);
+}
+
+#[test]
+fn a_zeroed_config_has_the_defaults_and_each_field_that_is_set_reaches_the_builder() {
+    let (new, budget) = (EngineBuilder::new, Duration::from_millis(2));
+    for (config, expected) in [
+        (config(), new()),
+        (
+            wakeful_config { transport: WAKEFUL_TRANSPORT_LIBZMQ, ..config() },
+            new().transport(Transport::Libzmq),
+        ),
+        (wakeful_config { flush: WAKEFUL_FLUSH_IMMEDIATE, ..config() }, new().deferred_flush(false)),
+        (wakeful_config { receiving_time_max: nanos(budget), ..config() }, new().receiving_time_max(budget)),
+    ] {
+        assert_eq!(config.debug(), format!("{expected:?}"));
+    }
 }
 
 #[test]

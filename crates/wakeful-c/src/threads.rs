@@ -10,6 +10,7 @@ use crate::abi::{need, read_all, wakeful_text};
 use crate::event::wakeful_event_kind::WAKEFUL_EVENT_NAMES;
 use crate::handle::{enter, wakeful_engine};
 use crate::host::Foreign;
+use crate::registration::wakeful_flag::{WAKEFUL_FLAG_ONE_FAMILY, WAKEFUL_FLAG_STICKY_NAMES};
 use crate::remotes::{does_not_dial, each, wakeful_remote};
 use crate::role::{named, role_and_name};
 use crate::status::{WAKEFUL_ERROR_SYSTEM, guard, wakeful_status};
@@ -48,6 +49,8 @@ pub extern "C" fn wakeful_waker_free(waker: Option<Box<wakeful_waker>>) {
 /// change ends the wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier
 /// names of the registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
 /// `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
+///
+/// `WAKEFUL_FLAG_STICKY_NAMES` and `WAKEFUL_FLAG_ONE_FAMILY` of the registration choose among the addresses, so register first.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_follow_names(
     engine: Option<&wakeful_engine>,
@@ -57,57 +60,12 @@ pub unsafe extern "C" fn wakeful_follow_names(
     remote_count: usize,
     interval: u64,
 ) -> wakeful_status {
-    // SAFETY: The caller's promise.
-    unsafe { follow(engine, role, name, remotes, remote_count, interval, |names| names) }
-}
-
-/// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An address that
-/// has left the answer stays for as long as its peer serves.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn wakeful_follow_names_sticky(
-    engine: Option<&wakeful_engine>,
-    role: u32,
-    name: wakeful_text,
-    remotes: *const wakeful_remote,
-    remote_count: usize,
-    interval: u64,
-) -> wakeful_status {
-    // SAFETY: The caller's promise.
-    unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::sticky) }
-}
-
-/// Like `wakeful_follow_names`, but the IPv6 addresses of a name are dialled only while none of its IPv4 addresses
-/// connects. A subscriber of a classic channel would otherwise get each record twice.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn wakeful_follow_names_one_family(
-    engine: Option<&wakeful_engine>,
-    role: u32,
-    name: wakeful_text,
-    remotes: *const wakeful_remote,
-    remote_count: usize,
-    interval: u64,
-) -> wakeful_status {
-    // SAFETY: The caller's promise.
-    unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::one_family) }
-}
-
-unsafe fn follow(
-    engine: Option<&wakeful_engine>,
-    role: u32,
-    name: wakeful_text,
-    remotes: *const wakeful_remote,
-    remote_count: usize,
-    interval: u64,
-    adjust: fn(Names) -> Names,
-) -> wakeful_status {
     enter(engine, |handle| {
         // SAFETY: The caller's promise.
         let all: Vec<Name> =
             each(&unsafe { read_all(remotes, remote_count, "remotes") }?, wakeful_remote::name)?;
-        let (end, mut names) = (named(role, name)?, adjust(Names::new(all)));
-        if interval != 0 {
-            names = names.interval(Duration::from_nanos(interval));
-        }
+        let end = named(role, name)?;
+        let names = handle.names_of(&end, all, interval);
         handle.engine(|engine| {
             let mut followers = handle.followers.borrow_mut();
             let refused = |error: std::io::Error| WAKEFUL_ERROR_SYSTEM.because(error);
@@ -127,6 +85,22 @@ unsafe fn follow(
 }
 
 impl wakeful_engine {
+    /// Returns the names with the settings by which a registration follows them.
+    fn names_of(&self, end: &Registration, all: Vec<Name>, interval: u64) -> Names {
+        let flags = self.name_flags.borrow().get(end).copied().unwrap_or(0);
+        let mut names = Names::new(all);
+        if interval != 0 {
+            names = names.interval(Duration::from_nanos(interval));
+        }
+        if WAKEFUL_FLAG_STICKY_NAMES.is_in(flags) {
+            names = names.sticky();
+        }
+        if WAKEFUL_FLAG_ONE_FAMILY.is_in(flags) {
+            names = names.one_family();
+        }
+        names
+    }
+
     pub(crate) fn unfollow(&self, end: &Registration) {
         self.followers.borrow_mut().retain(|(known, _)| known != end);
     }
@@ -152,4 +126,43 @@ fn tell(engine: &mut Engine, host: &Foreign<'_>, end: &Registration, notice: &No
         &mut engine.outbox(),
         &WAKEFUL_EVENT_NAMES.event().name(name).reason(notice.name()).text(&text),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use wakeful::EngineBuilder;
+
+    use super::*;
+    use crate::abi::Growing;
+    use crate::registration::{
+        WAKEFUL_SUBSCRIBER, wakeful_register, wakeful_registration, wakeful_unregister,
+    };
+    use crate::status::WAKEFUL_OK;
+
+    #[test]
+    fn the_flags_of_a_registration_reach_its_names_and_end_with_it() {
+        let (sticky, one_family) = (WAKEFUL_FLAG_STICKY_NAMES as u64, WAKEFUL_FLAG_ONE_FAMILY as u64);
+        let handle = wakeful_engine::new(EngineBuilder::new().build().unwrap());
+        let (role, name) = (WAKEFUL_SUBSCRIBER as u32, wakeful_text::lend(c"ticks"));
+        let plain = || Names::new(Vec::<Name>::new());
+        for (flags, expected) in [
+            (sticky, plain().sticky()),
+            (one_family, plain().one_family()),
+            (sticky | one_family, plain().sticky().one_family()),
+            (0, plain()),
+        ] {
+            let end = wakeful_registration {
+                size: wakeful_registration::SIZE,
+                role,
+                name,
+                flags,
+                ..Growing::zeroed()
+            };
+            // SAFETY: The struct has the size that it states.
+            assert_eq!(unsafe { wakeful_register(Some(&handle), &raw const end, None, None) }, WAKEFUL_OK);
+            let names = handle.names_of(&named(role, name).unwrap(), Vec::new(), 0);
+            assert_eq!(format!("{names:?}"), format!("{expected:?}"));
+            assert_eq!(wakeful_unregister(Some(&handle), role, name), WAKEFUL_OK);
+        }
+    }
 }

@@ -129,20 +129,20 @@ TEST(a_client_bounds_its_queue_in_bytes) {
         while (p.near.send(p.orders, std::string(100'000, 'x')) == WAKEFUL_OK) assert(++sent < 1000);
         return sent;
     };
-    const uint64_t no_bound = set_up().inherit_recommended ? UINT64_MAX : 0;
-    assert(accepted(1) < 5 && accepted(no_bound) > 100);
+    // The default is 8 MiB.
+    assert(accepted(1) < 5 && accepted(0) > 80 && accepted(0) < 90 && accepted(UINT64_MAX) > 100);
 }
 
 TEST(a_publisher_knows_its_reach_and_is_disconnected_ahead_of_its_records) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     const wakeful_bytes filter = bytes("EUR");
     subscriber.filters = &filter, subscriber.filter_count = 1;
-    Pair p(publisher, subscriber, remote(nullptr), direct(), direct());
+    Pair p(publisher, subscriber);
     p.until([&] { return p.far.reach("orders", "EUR/USD").subscribers == 1; });
     assert(p.far.reach("orders", "USD").subscribers == 0 && p.far.sockets().open > 0);
     auto reach = sized<wakeful_reach>();
     FAILS(wakeful_read_reach(p.far.get(), "other", {}, &reach), NOT_REGISTERED, "other");
-    FAILS(wakeful_read_reach(Engine().get(), "orders", {}, &reach), UNSUPPORTED, "direct");
+    FAILS(wakeful_read_reach(Engine(libzmq()).get(), "orders", {}, &reach), UNSUPPORTED, "direct");
 
     FAILS(wakeful_send_beacon(p.far.get(), "other"), NOT_REGISTERED, "");
     p.far.send_beacon("orders");
@@ -158,22 +158,20 @@ TEST(a_publisher_knows_its_reach_and_is_disconnected_ahead_of_its_records) {
     p.next(p.near, WAKEFUL_EVENT_PUBLISHER_LOST);
 }
 
-TEST(the_recommended_set_up_keeps_the_other_fields_and_needs_a_whole_config) {
-    auto config = sized<wakeful_config>();
+TEST(recommending_changes_nothing) {
+    auto config = libzmq();
     config.connections_max = 7;
+    const auto before = config, zeroed = defaults(), given = recommended();
     OK(wakeful_recommend(&config));
-    assert(config.transport == WAKEFUL_TRANSPORT_DIRECT && config.deferred_flush && config.inherit_recommended);
-    assert(config.size == sizeof config && config.connections_max == 7);
-    config.size = offsetof(wakeful_config, inherit_recommended);
-    FAILS(wakeful_recommend(&config), INVALID, "size");
+    assert(std::memcmp(&config, &before, sizeof config) == 0 && std::memcmp(&given, &zeroed, sizeof given) == 0);
     FAILS(wakeful_recommend(nullptr), NULL, "config");
 }
 
-TEST(a_recommended_server_skips_a_cancelled_request_unless_its_flags_say_otherwise) {
+TEST(a_server_skips_a_cancelled_request_unless_its_flags_say_otherwise) {
     for (const bool sheds : {true, false}) {
         auto server = Pair::server();
         if (!sheds) server.flags = WAKEFUL_FLAG_NO_SHED_LOAD;
-        Pair p(server, Pair::client(), remote(nullptr), recommended(), recommended());
+        Pair p(server, Pair::client());
         p.next(p.near, WAKEFUL_EVENT_READY);
         OK(wakeful_set_paused(p.far.get(), true));
         uint64_t id = 0;

@@ -11,9 +11,7 @@ TEST(only_an_allowed_key_gets_in_until_it_is_revoked) {
     server.allowed = &allowed, server.allowed_count = 1;
     client.public_key = stranger.public_key, client.secret_key = stranger.secret_key;
     // Only libzmq has CURVE.
-    auto config = set_up();
-    config.transport = WAKEFUL_TRANSPORT_LIBZMQ;
-    Pair p(server, client, to, config, config);
+    Pair p(server, client, to, libzmq(), libzmq());
     while (p.next(p.near, WAKEFUL_EVENT_FAILED).reason != "keyRefused") continue;
 
     OK(wakeful_set_keys(p.near.get(), WAKEFUL_CLIENT, "orders", guest.public_key, guest.secret_key));

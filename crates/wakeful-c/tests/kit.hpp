@@ -33,13 +33,18 @@ inline bool is(Status status, Status expected, const char* text) {
 
 inline constexpr const char* any_port = "tcp://127.0.0.1:0";
 
-// Returns the set-up of the run: the recommended one if `RECOMMENDED` is set, and otherwise the older defaults.
-inline wakeful_config set_up() { return std::getenv("RECOMMENDED") ? recommended() : sized<wakeful_config>(); }
+inline wakeful_config defaults() { return sized<wakeful_config>(); }
+
+inline wakeful_config libzmq() {
+    auto config = defaults();
+    config.transport = WAKEFUL_TRANSPORT_LIBZMQ;
+    return config;
+}
 
 // A copy of an event. Making it reads every byte that the event lends.
 struct Seen {
     wakeful_event_kind kind;
-    uint64_t id, value, other_value, peer = 0, port = 0, confirmed = 0, unhandled = 0;
+    uint64_t id, value, other_value, is_complete, peer = 0, port = 0, confirmed = 0, unhandled = 0;
     std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin, tls_names;
     std::string subprotocol;
     std::string tls_common_name, tls_certificate;
@@ -49,6 +54,7 @@ struct Seen {
           id(event.id),
           value(event.value),
           other_value(event.other_value),
+          is_complete(event.is_complete),
           reason(view(event.reason)),
           name(view(event.name)),
           text(view(event.text)) {
@@ -68,7 +74,7 @@ struct Seen {
 };
 
 struct Node : Engine {
-    explicit Node(const wakeful_config& config = set_up()) : Engine(config) {}
+    explicit Node(const wakeful_config& config = defaults()) : Engine(config) {}
 
     std::vector<Seen> seen;
     // The last request, unless there is a handler.
@@ -92,7 +98,7 @@ struct Pair {
     Target orders = Target::channel("orders");
 
     Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr),
-         const wakeful_config& of_far = set_up(), const wakeful_config& of_near = set_up())
+         const wakeful_config& of_far = defaults(), const wakeful_config& of_near = defaults())
         : far(of_far), near(of_near) {
         if (!listener.bind) listener.bind = any_port;
         bound = far.add(listener);
@@ -148,12 +154,6 @@ struct Sessions : Pair {
     uint64_t accepted = next(far, WAKEFUL_EVENT_SESSION_OPENED).peer;
     uint64_t dialled = next(near, WAKEFUL_EVENT_SESSION_OPENED).peer;
 };
-
-inline wakeful_config direct() {
-    auto config = set_up();
-    config.transport = WAKEFUL_TRANSPORT_DIRECT;
-    return config;
-}
 
 int main() {
     for (const auto& [name, test] : tests) {

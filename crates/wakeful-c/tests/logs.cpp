@@ -13,7 +13,7 @@ static void register_one(wakeful_engine* engine, decltype(wakeful_register)* cal
     OK(call(engine, &end, nullptr, nullptr));
 }
 
-static void write_a_line() { register_one(Engine(direct()).get()); }
+static void write_a_line() { register_one(Engine().get()); }
 
 TEST(lines_come_up_to_their_level_and_only_to_the_latest_handler) {
     std::string lines;
@@ -42,7 +42,7 @@ TEST(lines_come_up_to_their_level_and_only_to_the_latest_handler) {
 TEST(a_name_cannot_end_a_line_or_command_a_terminal) {
     std::string lines;
     set_logger(WAKEFUL_LOG_INFO, [&](auto, auto, std::string_view text) { lines.append(text); });
-    Engine(direct()).add(registration(WAKEFUL_SUBSCRIBER, "é\n\x1b[2J\u009b"));
+    Engine().add(registration(WAKEFUL_SUBSCRIBER, "é\n\x1b[2J\u009b"));
     set_logger(WAKEFUL_LOG_OFF);
     assert(lines.find("é\\n\\u{1b}[2J\\u{9b}") != std::string::npos);
 }
@@ -68,7 +68,7 @@ TEST(the_log_callback_cannot_use_an_engine_or_replace_itself) {
 
 TEST(a_replacement_waits_for_the_callback_of_another_thread_which_hinders_no_engine) {
     std::atomic<bool> has_begun{false}, may_end{false}, has_ended{false};
-    Engine engine(direct());
+    Engine engine;
     set_logger(WAKEFUL_LOG_INFO, [&](auto...) {
         if (has_begun.exchange(true)) return;
         while (!may_end) std::this_thread::yield();
@@ -96,7 +96,7 @@ TEST(a_second_copy_of_the_library_has_its_own_callback) {
     const auto count = [](void* lines, uint32_t, const char*, const char*) { ++*static_cast<int*>(lines); };
     OK(wakeful_set_logger(WAKEFUL_LOG_INFO, count, &of_own));
     OK(OF_COPY(wakeful_set_logger)(WAKEFUL_LOG_INFO, count, &of_copy));
-    const auto config = direct();
+    const auto config = defaults();
     wakeful_engine* engine = nullptr;
     OK(OF_COPY(wakeful_engine_new)(&config, &engine));
     register_one(engine, OF_COPY(wakeful_register));

@@ -9,7 +9,7 @@ static void ignore(void*, wakeful_engine*, const Event*) {}
 template <class... Arguments>
 static void call_with_zeros(Status (*call)(wakeful_engine*, Arguments...)) {
     FAILS(call(nullptr, Arguments{}...), NULL, "engine is null");
-    Engine engine(set_up());
+    Engine engine;
     const Status status = call(engine.get(), Arguments{}...);
     assert(status != WAKEFUL_ERROR_PANIC);
     // Zero is a valid time, state and pressure.
@@ -31,7 +31,7 @@ TEST(every_function_refuses_null_pointers) {
 }
 
 TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
-    Engine engine(set_up());
+    Engine engine;
     const auto add = [&](void (*change)(wakeful_registration&)) {
         auto end = Pair::server();
         end.bind = any_port;
@@ -59,13 +59,15 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_PROXY_PROTOCOL; }), INVALID, "PROXY_PROTOCOL: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_KEEP_KEY_ORDER; }), INVALID, "KEY_ORDER: this role");
     FAILS(add([](auto& end) { end.requests_per_member_max = 1; }), INVALID, "per_member_max: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_STICKY_NAMES; }), INVALID, "STICKY_NAMES: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_ONE_FAMILY; }), INVALID, "ONE_FAMILY: this role");
     FAILS(add([](auto& end) { end.filters_max = 1; }), INVALID, "filters_max: this role");
     OK(add([](auto&) {}));
     FAILS(add([](auto&) {}), INVALID, "already has a server");
 }
 
 TEST(each_setting_of_a_session_reaches_the_engine_under_its_name) {
-    Engine engine(set_up());
+    Engine engine;
     const wakeful_remote to = remote("ws://127.0.0.1:1");
     const auto add = [&](wakeful_role role, void (*change)(wakeful_registration&)) {
         auto end = registration(role, "players");
@@ -89,6 +91,14 @@ TEST(each_setting_of_a_session_reaches_the_engine_under_its_name) {
     FAILS(add(dialler, [](auto& end) { end.path = "game"; }), INVALID, "path");
     FAILS(add(dialler, [](auto& end) { end.login_time_max = 1; }), INVALID, "login_time_max: this role");
     FAILS(wakeful_drain_sessions(engine.get(), "players", 0), NOT_REGISTERED, "players");
+}
+
+TEST(a_bad_config_names_its_field_and_shows_a_time_as_a_time) {
+    auto slow = defaults(), unknown = defaults();
+    slow.receiving_time_max = 1'000'000'000, unknown.flush = WAKEFUL_FLUSH_IMMEDIATE + 1;
+    wakeful_engine* made = nullptr;
+    FAILS(wakeful_engine_new(&slow, &made), INVALID, "receiving_time_max is 1s; it must be 100µs to 100ms");
+    FAILS(wakeful_engine_new(&unknown, &made), INVALID, "flush: 3");
 }
 
 TEST(structs_of_an_older_or_newer_header_work) {

@@ -27,7 +27,8 @@ int main(void) {
     const char* bound;
     wakeful_registration publisher = {
         .size = sizeof publisher, .role = WAKEFUL_PUBLISHER, .name = "ticks", .bind = "tcp://127.0.0.1:0"};
-    assert(wakeful_engine_new(NULL, &engine) == WAKEFUL_OK);
+    const wakeful_config config = {.size = sizeof config, .transport = WAKEFUL_TRANSPORT_LIBZMQ};
+    assert(wakeful_engine_new(&config, &engine) == WAKEFUL_OK);
     assert(wakeful_register(engine, &publisher, &bound, NULL) == WAKEFUL_OK);
     assert(wakeful_target_channel(NULL, "ticks", &ticks) == WAKEFUL_OK);
     assert(contexts == 0);

@@ -5,7 +5,6 @@ Usage: scenes.py NODE NAME=COMMAND...
 
 import asyncio
 import json
-import os
 import shlex
 import signal
 import sys
@@ -122,8 +121,7 @@ async def running(*command: str) -> AsyncIterator[Process]:
 
 
 async def play(scene: Scene, program: str, command: str, starting: asyncio.Lock) -> float:
-    flags = ["--echo", "--recommended"] if "RECOMMENDED" in os.environ else ["--echo"]
-    async with running(program, "server", "--channel", "orders", "--bind", "tcp://127.0.0.1:0", *flags) as node:
+    async with running(program, "server", "--channel", "orders", "--bind", "tcp://127.0.0.1:0", "--echo") as node:
         assert node.stdout
         endpoint = json.loads(await node.stdout.readline())["endpoint"]
         # Runtimes start one after the other, so that they do not starve the scenes that already play.

@@ -25,8 +25,8 @@ static wakeful_tls settings(const std::string& own, const std::string& trusted) 
 static const std::string far = issue("far"), near = issue("near"), other = issue("other");
 
 TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
-    auto config = set_up();
-    config.transport = WAKEFUL_TRANSPORT_DIRECT, config.tls_time_max = 1'000'000;
+    auto config = defaults();
+    config.tls_time_max = 1'000'000;
     auto server = Pair::server(), client = Pair::client();
     auto of_far = settings(far, near), of_near = settings(near, far);
     of_far.flags |= WAKEFUL_TLS_REQUIRE_RID, of_near.server_name = "far";
@@ -45,7 +45,7 @@ TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
 }
 
 TEST(the_tls_of_an_engine_covers_its_registrations_and_a_remote_names_its_host) {
-    auto far_config = direct(), near_config = direct();
+    auto far_config = defaults(), near_config = defaults();
     auto of_far = settings(far, near), of_near = settings(near, far);
     far_config.tls = &of_far, near_config.tls = &of_near;
     auto to = remote(nullptr);
@@ -81,8 +81,7 @@ TEST(a_session_opens_once_its_dialler_trusts_the_listener) {
 }
 
 TEST(bad_settings_name_their_cause) {
-    // It keeps the older defaults, because libzmq must refuse TLS.
-    Engine engine;
+    Engine engine(libzmq());
     const std::string empty;
     auto server = Pair::server();
     auto tls = settings(far, near);
@@ -102,7 +101,7 @@ TEST(an_empty_file_of_authorities_is_an_error_wherever_certificates_are_required
     const std::vector<char> empty;
     auto good = settings(far, near), bad = good;
     bad.authorities = {empty.data(), empty.size()};
-    auto config = direct();
+    auto config = defaults();
     config.tls = &bad;
     wakeful_engine* none = nullptr;
     FAILS(wakeful_engine_new(&config, &none), INVALID, "authorities: they are missing or empty");
@@ -122,7 +121,7 @@ TEST(a_client_without_a_certificate_gets_in_only_if_the_listener_has_no_authorit
     auto server = Pair::server(), client = Pair::client();
     auto of_far = settings(far, near), of_near = settings(near, far);
     of_near.certificate = {}, server.tls = &of_far, client.tls = &of_near;
-    Pair p(server, client, remote(nullptr), direct(), direct());
+    Pair p(server, client);
     assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsNoCertificate");
     of_far.flags = 0, of_far.authorities = {};
     OK(wakeful_set_tls(p.far.get(), WAKEFUL_SERVER, "orders", &of_far));

@@ -223,6 +223,20 @@ TEST(a_session_carries_requests_pushes_and_a_closing_notice) {
     assert(p.next(p.near, WAKEFUL_EVENT_SESSION_FAILED).name == "players");
 }
 
+TEST(a_listener_and_a_dialler_of_one_name_are_removed_one_by_one) {
+    for (const auto& [removed, kept] : {std::pair(WAKEFUL_SESSION_LISTENER, WAKEFUL_SESSION_DIALLER),
+                                        std::pair(WAKEFUL_SESSION_DIALLER, WAKEFUL_SESSION_LISTENER)}) {
+        Sessions p;
+        auto listener = Sessions::end(WAKEFUL_SESSION_LISTENER);
+        listener.bind = any_port;
+        p.near.add(listener);
+        p.near.remove(removed, "players");
+        FAILS(wakeful_unregister(p.near.get(), removed, "players"), NOT_REGISTERED, "players");
+        assert((p.near.push(p.dialled, packet("move", "north")) == WAKEFUL_OK) == (kept == WAKEFUL_SESSION_DIALLER));
+        OK(wakeful_unregister(p.near.get(), kept, "players"));
+    }
+}
+
 static wakeful_registration web_listener() {
     auto listener = registration(WAKEFUL_SESSION_LISTENER, "players");
     listener.bind = "ws://127.0.0.1:0";
@@ -281,7 +295,7 @@ TEST(a_listener_behind_a_load_balancer_knows_its_client_and_closes_its_port_in_a
     // This client never closes, so the time runs out.
     p.far.drain_sessions("players", 0s);
     const Seen drained = p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED);
-    assert(drained.name == "players" && drained.value == 0 && !Socket(bound).is_connected);
+    assert(drained.name == "players" && drained.value == 0 && !drained.is_complete && !Socket(bound).is_connected);
 }
 
 TEST(the_drain_of_a_listener_delivers_what_crosses_its_notice) {
@@ -289,7 +303,8 @@ TEST(the_drain_of_a_listener_delivers_what_crosses_its_notice) {
     p.far.drain_sessions("players", forever);
     p.far.turn(p.far);
     OK(p.near.push(p.dialled, packet("move", "last")));
-    assert(p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED).value == 1);
+    const Seen drained = p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED);
+    assert(drained.value == 1 && drained.is_complete);
     assert(p.next(p.far, WAKEFUL_EVENT_SESSION_MESSAGE).payload == "last");
     assert(p.next(p.far, WAKEFUL_EVENT_SESSION_CLOSED).reason == "drained");
     assert(p.next(p.near, WAKEFUL_EVENT_SESSION_CLOSED).value == WAKEFUL_CLOSE_DRAIN);
@@ -327,7 +342,6 @@ extern "C" int __sanitizer_install_malloc_and_free_hooks(void (*)(const volatile
                                                          void (*)(const volatile void*));
 static thread_local size_t allocations;
 
-// libzmq allocates for its own frames. Sessions, and calls of a mesh node to itself, do not pass through it.
 TEST(a_record_needs_no_allocation) {
     __sanitizer_install_malloc_and_free_hooks([](auto, size_t) { allocations++; }, [](auto) {});
     Sessions sessions;
@@ -370,22 +384,22 @@ TEST(a_record_needs_no_allocation) {
 }
 
 TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
-    auto config = set_up();
-    config.transport = WAKEFUL_TRANSPORT_DIRECT + 1;
+    auto config = defaults();
+    config.transport = WAKEFUL_TRANSPORT_LIBZMQ + 1;
     wakeful_engine* made = nullptr;
-    FAILS(wakeful_engine_new(&config, &made), INVALID, "no transport");
+    FAILS(wakeful_engine_new(&config, &made), INVALID, "transport: 3");
     config.transport = WAKEFUL_TRANSPORT_DIRECT;
-    Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), config, libzmq());
     p.next(p.near, WAKEFUL_EVENT_READY);
     OK(p.near.send(p.orders, "order"));
     assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "order");
 }
 
 TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
-    auto config = set_up();
+    auto config = defaults();
     config.strict_budget = 1;
     config.reserve_connections = 10;
-    Pair p(Pair::server(), Pair::client(), remote(nullptr), set_up(), config);
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), defaults(), config);
     p.next(p.near, WAKEFUL_EVENT_READY);
     for (int count = 0; count < 3; ++count) OK(p.near.request(p.orders, "order", 1ns));
     int completed = 0;
@@ -397,11 +411,19 @@ TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
     }
 }
 
+TEST(the_last_event_says_whether_a_drain_was_complete) {
+    for (const bool is_answered : {true, false}) {
+        Pair p;
+        p.ask();
+        p.far.drain(is_answered ? 20s : 0s);
+        if (is_answered) OK(p.far.token.reply("answer"));
+        const Seen stopped = p.next(p.far, WAKEFUL_EVENT_STOPPED);
+        assert(stopped.is_complete == is_answered && stopped.value == !is_answered);
+    }
+}
+
 TEST(a_deferred_reply_leaves_with_a_flush) {
-    auto config = set_up();
-    config.deferred_flush = 1;
-    Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
-    p.next(p.near, WAKEFUL_EVENT_READY);
+    Pair p;
     p.ask();
     OK(p.far.token.reply("answer"));
     assert(p.far.next_due() == 0s);
@@ -450,15 +472,15 @@ TEST(a_client_without_servers_follows_a_name_and_keeps_its_peer_when_another_doe
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "refused");
 }
 
-TEST(a_sticky_follower_finds_its_server) {
+TEST(a_sticky_follower_of_one_family_finds_its_server) {
     Pair p;
     p.near.remove(WAKEFUL_CLIENT, "orders");
     auto client = Pair::client();
-    client.flags = WAKEFUL_FLAG_SERVERS_LATER;
+    client.flags = WAKEFUL_FLAG_SERVERS_LATER | WAKEFUL_FLAG_STICKY_NAMES | WAKEFUL_FLAG_ONE_FAMILY;
     p.near.add(client);
     const std::string endpoint = "tcp://localhost" + p.bound.endpoint.substr(p.bound.endpoint.rfind(':'));
     const auto name = remote(endpoint.c_str());
-    p.near.follow_names_sticky(WAKEFUL_CLIENT, "orders", &name, 1);
+    p.near.follow_names(WAKEFUL_CLIENT, "orders", &name, 1);
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
     assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
 }
@@ -466,13 +488,13 @@ TEST(a_sticky_follower_finds_its_server) {
 TEST(a_follower_of_one_family_finds_its_publisher) {
     Pair p;
     auto publisher = registration(WAKEFUL_PUBLISHER, "ticks"), subscriber = registration(WAKEFUL_SUBSCRIBER, "ticks");
-    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    publisher.flags = WAKEFUL_FLAG_NUMBERED, subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_ONE_FAMILY;
     publisher.bind = any_port;
     const std::string bound = p.far.add(publisher).endpoint;
     p.near.add(subscriber);
     const std::string endpoint = "tcp://localhost" + bound.substr(bound.rfind(':'));
     const auto name = remote(endpoint.c_str());
-    p.near.follow_names_one_family(WAKEFUL_SUBSCRIBER, "ticks", &name, 1);
+    p.near.follow_names(WAKEFUL_SUBSCRIBER, "ticks", &name, 1);
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
     p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
 }
@@ -495,12 +517,11 @@ TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
 
 TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = set_up();
     const wakeful_bytes filter = bytes("");
-    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.retain_latest = 4096;
+    publisher.retain_latest = 4096;
     publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.filters = &filter, subscriber.filter_count = 1;
-    Pair p(publisher, subscriber, remote(nullptr), direct);
+    Pair p(publisher, subscriber);
     for (const char* topic : {"CHF", "EUR", "EUR"}) OK(p.far.publish(p.orders, topic, "1.1"));
     FAILS(p.far.publish(p.orders, "EUR", std::string(5000, 'x')), TOO_LARGE, "retained");
     assert(p.far.forget_retained("orders", "CHF") && !p.far.forget_retained("orders", "CHF"));
@@ -512,11 +533,10 @@ TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
 
 TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = set_up();
-    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.queue_records_max = subscriber.queue_records_max = 2;
+    publisher.queue_records_max = subscriber.queue_records_max = 2;
     publisher.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP;
-    Pair p(publisher, subscriber, remote(nullptr), direct);
+    Pair p(publisher, subscriber);
     assert(p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP).value == 0);
     OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
     const Seen added = p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
@@ -532,11 +552,10 @@ TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop)
 
 TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = set_up();
-    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.require_subscribers = 1;
+    publisher.require_subscribers = 1;
     publisher.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
-    Pair p(publisher, subscriber, remote(nullptr), direct);
+    Pair p(publisher, subscriber);
     uint64_t run = 0;
     p.far.last_sequence("orders", "EUR", &run);
     assert(p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP).other_value == run);
@@ -561,11 +580,9 @@ TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
 
 TEST(a_subscriber_drains_by_itself_and_its_host_goes_on_publishing) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = set_up();
-    direct.transport = WAKEFUL_TRANSPORT_DIRECT;
     publisher.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
-    Pair p(publisher, subscriber, remote(nullptr), direct);
+    Pair p(publisher, subscriber);
     p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
     OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
     p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
@@ -577,6 +594,7 @@ TEST(a_subscriber_drains_by_itself_and_its_host_goes_on_publishing) {
     for (uint64_t n = 1; n <= 100; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
     const Seen drained = p.next(p.near, WAKEFUL_EVENT_DRAINED);
     assert(drained.name == "orders" && drained.other_value == WAKEFUL_SUBSCRIBER && drained.value == 1);
+    assert(drained.is_complete);
     OK(p.near.publish(p.orders, "EUR", "cooked"));
 }
 
@@ -619,7 +637,7 @@ TEST(a_session_has_a_round_trip_after_its_first_pong) {
 }
 
 TEST(a_record_that_is_larger_than_a_ring_passes_through_shared_memory) {
-    auto sharing = direct();
+    auto sharing = defaults();
     sharing.shared_memory_bytes_max = 1 << 20;
     sharing.ring_bytes = 1 << 16;
     auto server = Pair::server();

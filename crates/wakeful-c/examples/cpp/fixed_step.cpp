@@ -14,7 +14,7 @@ struct World {
     };
 
     static wakeful_config strict() {
-        auto config = wakeful::recommended();
+        auto config = wakeful::sized<wakeful_config>();
         config.strict_budget = 1;
         return config;
     }
@@ -47,7 +47,7 @@ int main() try {
     server.bind = "tcp://127.0.0.1:0";
     const wakeful::Bound bound = world.engine.add(server);
 
-    wakeful::Engine player(wakeful::recommended());
+    wakeful::Engine player;
     const auto remote = wakeful::remote(bound.endpoint.c_str());
     auto client = wakeful::registration(WAKEFUL_CLIENT, "moves", "player");
     client.remotes = &remote;

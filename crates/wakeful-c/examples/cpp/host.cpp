@@ -11,7 +11,7 @@ int main(int count, char** arguments) try {
         std::cerr << "usage: host ENDPOINT [drain]\n";
         return 2;
     }
-    wakeful::Engine engine(wakeful::recommended());
+    wakeful::Engine engine;
     const auto server = wakeful::remote(arguments[1]);
     auto client = wakeful::registration(WAKEFUL_CLIENT, "orders", "cpp");
     client.remotes = &server;

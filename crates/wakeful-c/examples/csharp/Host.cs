@@ -21,12 +21,7 @@ static unsafe class Host
             Console.Error.WriteLine("usage: Host ENDPOINT [drain]");
             return 2;
         }
-        // A config begins with its size, and may be longer than the library's if the rest is zero.
-        uint* config = stackalloc uint[128];
-        new Span<uint>(config, 128).Clear();
-        config[0] = 128 * sizeof(uint);
-        Check(wakeful_recommend(config));
-        Check(wakeful_engine_new(config, out nint engine));
+        Check(wakeful_engine_new(config: null, out nint engine));
         try
         {
             fixed (byte* name = "orders\0"u8, rid = "csharp"u8, endpoint = Encoding.UTF8.GetBytes(arguments[0] + '\0'))
@@ -142,8 +137,7 @@ static unsafe class Wakeful
     }
 
     [DllImport("wakeful")] static extern nint wakeful_last_error();
-    [DllImport("wakeful")] public static extern uint wakeful_recommend(uint* config);
-    [DllImport("wakeful")] public static extern uint wakeful_engine_new(uint* config, out nint engine);
+    [DllImport("wakeful")] public static extern uint wakeful_engine_new(void* config, out nint engine);
     [DllImport("wakeful")] public static extern uint wakeful_engine_free(nint engine);
     [DllImport("wakeful")] public static extern uint wakeful_target_channel(byte* mesh, byte* name, out nint target);
     [DllImport("wakeful")] public static extern void wakeful_target_free(nint target);

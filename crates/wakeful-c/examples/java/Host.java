@@ -37,13 +37,8 @@ public final class Host {
     }
 
     void run(String endpoint) {
-        // A config begins with its size, and may be longer than the library's if the rest is zero.
-        var config = new Memory(512);
-        config.clear();
-        config.setInt(0, (int) config.size());
-        check(LIB.wakeful_recommend(config));
         var made = new PointerByReference();
-        check(LIB.wakeful_engine_new(config, made));
+        check(LIB.wakeful_engine_new(null, made));
         Pointer engine = made.getValue();
         try {
             var client = new Wakeful.Registration();
@@ -171,7 +166,6 @@ public final class Host {
         }
 
         String wakeful_last_error();
-        int wakeful_recommend(Pointer config);
         int wakeful_engine_new(Pointer config, PointerByReference engine);
         int wakeful_engine_free(Pointer engine);
         int wakeful_register(Pointer engine, Registration registration, Pointer bound, Pointer boundCompletion);

@@ -99,7 +99,7 @@ struct Trader {
 };
 
 static wakeful::Engine connect_to(const char* endpoint) {
-    wakeful::Engine engine(wakeful::recommended());
+    wakeful::Engine engine;
     const auto server = wakeful::remote(endpoint);
     // Each copy needs an RID of its own, and process ids repeat among containers.
     auto client = wakeful::registration(WAKEFUL_CLIENT, "orders", "trader-" + std::to_string(std::random_device{}()));

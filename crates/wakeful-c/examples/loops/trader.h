@@ -40,7 +40,6 @@ static trader trader_open(int count, char** arguments) {
     char rid[32];
     const int rid_length = snprintf(rid, sizeof rid, "trader-%u", number);
 
-    wakeful_config config = {.size = sizeof config};
     const wakeful_remote server = {.size = sizeof server, .endpoint = arguments[1]};
     const wakeful_registration client = {.size = sizeof client,
                                          .role = WAKEFUL_CLIENT,
@@ -48,8 +47,7 @@ static trader trader_open(int count, char** arguments) {
                                          .rid = {rid, (size_t)rid_length},
                                          .remotes = &server,
                                          .remote_count = 1};
-    check(wakeful_recommend(&config));
-    check(wakeful_engine_new(&config, &self.engine));
+    check(wakeful_engine_new(NULL, &self.engine));
     check(wakeful_register(self.engine, &client, NULL, NULL));
     check(wakeful_target_channel(NULL, "orders", &self.orders));
     return self;

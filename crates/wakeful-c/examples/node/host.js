@@ -20,7 +20,7 @@ const Event = koffi.struct("Event", {
 });
 koffi.proto("void OnEvent(void *context, void *engine, void *event)");
 
-const library = koffi.load("libwakeful.so.0");
+const library = koffi.load("libwakeful.so.1");
 const lastError = library.func("const char *wakeful_last_error()");
 function checked(prototype) {
   const call = library.func(`uint32_t wakeful_${prototype}`);
@@ -29,7 +29,6 @@ function checked(prototype) {
   };
 }
 const wakeful = {
-  recommend: checked("recommend(void *config)"),
   engineNew: checked("engine_new(void *config, _Out_ void **engine)"),
   engineFree: checked("engine_free(void *engine)"),
   register: checked("register(void *engine, Registration *registration, void *bound, void *completion)"),
@@ -86,11 +85,7 @@ function handle(engine, event) {
   }
 }
 
-// A config begins with its size, and may be longer than the library's if the rest is zero.
-const config = new Uint32Array(128);
-config[0] = config.byteLength;
-wakeful.recommend(config);
-wakeful.engineNew(config, made);
+wakeful.engineNew(null, made);
 const [engine] = made;
 try {
   const remotes = { size: koffi.sizeof(Remote), objectRole: 0, endpoint };

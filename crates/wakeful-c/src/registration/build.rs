@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_NO_SHED_LOAD as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_ONE_FAMILY as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -171,6 +171,8 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_KEEP_LATEST", self.has(WAKEFUL_FLAG_KEEP_LATEST), fanout),
             ("WAKEFUL_FLAG_BACKPRESSURE", self.has(WAKEFUL_FLAG_BACKPRESSURE), subscriber),
             ("WAKEFUL_FLAG_REPORT_CAUGHT_UP", self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), subscriber),
+            ("WAKEFUL_FLAG_STICKY_NAMES", self.has(WAKEFUL_FLAG_STICKY_NAMES), client || node || subscriber),
+            ("WAKEFUL_FLAG_ONE_FAMILY", self.has(WAKEFUL_FLAG_ONE_FAMILY), client || node || subscriber),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -179,8 +181,8 @@ impl wakeful_registration {
         }
     }
 
-    fn has(&self, flag: wakeful_flag) -> bool {
-        self.flags & flag as u64 != 0
+    pub(super) fn has(&self, flag: wakeful_flag) -> bool {
+        flag.is_in(self.flags)
     }
 
     fn balancing(&self) -> Option<Balancing> {

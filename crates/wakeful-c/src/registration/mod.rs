@@ -5,6 +5,7 @@ mod build;
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
+use wakeful::internal::unregister_session_end;
 use wakeful::{Registration, TopologyName};
 
 use crate::abi::{self, Growing, offer, wakeful_bytes, wakeful_text};
@@ -14,6 +15,7 @@ use crate::role::{named, read_role, wakeful_role};
 use crate::status::wakeful_status;
 use crate::tls::wakeful_tls;
 
+use wakeful_flag::{WAKEFUL_FLAG_ONE_FAMILY, WAKEFUL_FLAG_STICKY_NAMES};
 pub(crate) use wakeful_role::*;
 
 /// The bits of a registration's `flags`.
@@ -25,7 +27,7 @@ pub enum wakeful_flag {
     /// Client, mesh node: a call goes to the member with the fewest pending requests. A message also counts
     /// the unconfirmed messages.
     WAKEFUL_FLAG_FEWEST_PENDING = 2,
-    /// Server, mesh node: peers without flow control are refused.
+    /// Server, mesh node: peers that speak only the base protocol, without flow control, are refused.
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
     /// Server, mesh node: the host gets no request whose caller has given up.
     WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS = 8,
@@ -53,10 +55,22 @@ pub enum wakeful_flag {
     /// Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
     /// Server, mesh node: a request is declined if its caller has given up, or if it has waited for three quarters of the time that
-    /// it had left, or in overload for a quarter. `request_wait_max` replaces both limits. This is the default after `wakeful_recommend`.
-    WAKEFUL_FLAG_SHED_LOAD = 16384,
-    /// Server, mesh node: turns off the load shedding that it would inherit. Not with `WAKEFUL_FLAG_SHED_LOAD`.
-    WAKEFUL_FLAG_NO_SHED_LOAD = 32768,
+    /// it had left, or in overload for a quarter. `request_wait_max` replaces both limits. This is the default.
+    WAKEFUL_FLAG_SHED_LOAD = 16_384,
+    /// Server, mesh node: turns off load shedding. Not with `WAKEFUL_FLAG_SHED_LOAD`.
+    WAKEFUL_FLAG_NO_SHED_LOAD = 32_768,
+    /// Client, mesh node, subscriber: in `wakeful_follow_names`, an address that has left the answer stays for as long as its peer
+    /// serves. That suits a name server that gives another part of the addresses each time.
+    WAKEFUL_FLAG_STICKY_NAMES = 65_536,
+    /// Client, mesh node, subscriber: `wakeful_follow_names` dials the IPv6 addresses of a name only while none of its IPv4
+    /// addresses connects. A subscriber of a classic channel would otherwise get each record twice.
+    WAKEFUL_FLAG_ONE_FAMILY = 131_072,
+}
+
+impl wakeful_flag {
+    pub(crate) fn is_in(self, flags: u64) -> bool {
+        flags & self as u64 != 0
+    }
 }
 
 /// A registration. A field or flag that its role does not take is an error.
@@ -113,15 +127,16 @@ pub struct wakeful_registration {
     /// * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     pub message_bytes_max: u32,
     /// Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    /// It replaces a publisher's 64 MiB of `wakeful_recommend`. Default `published_records_max`; 2 to 1,000,000.
+    /// It replaces the 64 MiB that a publisher on the direct transport has for each subscriber.
+    /// Default `published_records_max`; 2 to 1,000,000.
     pub queue_records_max: u32,
     /// The bytes in the queue of each connection.
     ///
     /// * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
-    ///   the 8 MiB of `wakeful_recommend`. Default none; from 1.
-    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces a publisher's
-    ///   64 MiB of `wakeful_recommend`. Any other queue counts each record as the largest, and on a numbered channel as
-    ///   at least 32 KiB. Default none; from 16 KiB.
+    ///   the bound. Default 8 MiB; from 1.
+    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces the 64 MiB
+    ///   that a publisher on the direct transport has for each subscriber. Any other queue counts each record as the largest,
+    ///   and on a numbered channel as at least 32 KiB. Default none; from 16 KiB.
     /// * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     pub queue_bytes_max: u64,
     /// Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
@@ -156,7 +171,7 @@ pub struct wakeful_registration {
     /// Session listener: how long a client may send no packet and have no open request. Default none; 10 ms to 24 h.
     pub idle_time_max: u64,
     /// Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
-    /// roles `WAKEFUL_TRANSPORT_DIRECT`.
+    /// roles the direct transport.
     pub tls: *const wakeful_tls,
     /// Server, client, mesh node: the ceiling of its receive windows. Default that of the engine; 64 KiB to 1 GiB.
     pub window_bytes_max: u32,
@@ -203,6 +218,9 @@ pub unsafe extern "C" fn wakeful_register(
         let given = unsafe { abi::read(registration, "registration") }?;
         let endpoints = handle.engine(|engine| given.register(engine))?;
         handle.ids.borrow_mut().schemes.extend(given.dialled_scheme());
+        if given.has(WAKEFUL_FLAG_STICKY_NAMES) || given.has(WAKEFUL_FLAG_ONE_FAMILY) {
+            handle.name_flags.borrow_mut().insert(named(given.role, given.name)?, given.flags);
+        }
         let [first, second] = handle.keep(endpoints.map(|endpoint| Some(endpoint?.as_str().to_owned())));
         offer(bound, first);
         offer(bound_completion, second);
@@ -210,8 +228,7 @@ pub unsafe extern "C" fn wakeful_register(
     })
 }
 
-/// Removes a registration, and ends its connections gracefully. Either role of sessions removes both the listener and
-/// the dialler of that name. Not inside a callback.
+/// Removes a registration, and ends its connections gracefully. Not inside a callback.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_unregister(
     engine: Option<&wakeful_engine>,
@@ -220,15 +237,18 @@ pub extern "C" fn wakeful_unregister(
 ) -> wakeful_status {
     enter(engine, |handle| {
         handle.engine(|engine| {
-            if matches!(read_role(role)?, WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER) {
-                let name = name.parse("name")?;
-                engine.unregister_sessions(&name)?;
-                handle.ids.borrow_mut().schemes.remove(&name);
+            if let session_role @ (WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER) = read_role(role)? {
+                let (name, is_listener) = (name.parse("name")?, session_role == WAKEFUL_SESSION_LISTENER);
+                unregister_session_end(engine, &name, is_listener)?;
+                if !is_listener {
+                    handle.ids.borrow_mut().schemes.remove(&name);
+                }
                 return Ok(());
             }
             let end = named(role, name)?;
             engine.unregister(&end)?;
             handle.unfollow(&end);
+            handle.name_flags.borrow_mut().remove(&end);
             if let Registration::MeshNode(mesh) = end {
                 handle.ids.borrow_mut().forget_own_node(engine, &TopologyName::RouteMesh(mesh));
             }
