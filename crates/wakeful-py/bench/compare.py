@@ -57,7 +57,7 @@ async def timed_async(
 
 
 def wakeful_server(thread: bool) -> None:
-    engine, total = w.Engine(recommended=True, thread=thread), 0
+    engine, total = w.Engine(thread=thread), 0
     print(engine.serve("bench", ANY), flush=True)
     for event in engine:
         if type(event) is w.Message:
@@ -68,7 +68,7 @@ def wakeful_server(thread: bool) -> None:
 
 
 def wakeful_client(thread: bool, job: str, seconds: float, endpoint: str) -> float:
-    with w.Engine(recommended=True, thread=thread) as engine:
+    with w.Engine(thread=thread) as engine:
         engine.connect("bench", endpoint)
 
         def trips(calls: range) -> None:
@@ -83,7 +83,7 @@ def wakeful_client(thread: bool, job: str, seconds: float, endpoint: str) -> flo
 
 
 async def wakeful_async_server() -> None:
-    engine, total = w.AsyncEngine(recommended=True), 0
+    engine, total = w.AsyncEngine(), 0
     print(engine.serve("bench", ANY), flush=True)
     async for event in engine:
         if type(event) is w.Message:
@@ -94,7 +94,7 @@ async def wakeful_async_server() -> None:
 
 
 async def wakeful_async_client(job: str, seconds: float, endpoint: str) -> float:
-    async with w.AsyncEngine(recommended=True) as engine:
+    async with w.AsyncEngine() as engine:
         engine.connect("bench", endpoint)
 
         async def trips(calls: range) -> None:

@@ -48,8 +48,8 @@ def view(viewer: wakeful.Engine) -> None:
 def main() -> None:
     # With `thread=True`, an engine keeps running while its program sleeps or computes.
     with (
-        wakeful.Engine(recommended=True, thread=True) as camera,
-        wakeful.Engine(recommended=True, thread=True) as viewer,
+        wakeful.Engine(thread=True) as camera,
+        wakeful.Engine(thread=True) as viewer,
     ):
         # `keep_latest` skips the frames that the viewer has no time for. `retain_latest` serves a late viewer.
         endpoint = camera.bind_publisher(

@@ -42,7 +42,7 @@ async def report(engine: wakeful.AsyncEngine) -> None:
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # An engine belongs to one event loop and one process, so each worker makes its own here.
-    async with wakeful.AsyncEngine(recommended=True) as engine:
+    async with wakeful.AsyncEngine() as engine:
         engine.connect("orders", os.environ.get("ORDERS", "tcp://127.0.0.1:5555"))
         app.state.engine = engine
         reporting = asyncio.create_task(report(engine))

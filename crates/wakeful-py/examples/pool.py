@@ -21,7 +21,7 @@ TIMEOUT = 30.0
 
 def work(endpoint: str) -> None:
     # The thread answers heartbeats during a long job.
-    with wakeful.Engine(recommended=True, thread=True) as engine:
+    with wakeful.Engine(thread=True) as engine:
         signal.signal(signal.SIGTERM, lambda *_: engine.drain(timeout=TIMEOUT))
         engine.serve("jobs", endpoint)
         for event in engine:  # until the drain has ended
@@ -57,7 +57,7 @@ async def restart_each(engine: wakeful.AsyncEngine, workers: dict[str, Process])
 
 
 async def main(endpoints: list[str]) -> None:
-    async with wakeful.AsyncEngine(recommended=True, retry_wait_max=0.1) as engine:
+    async with wakeful.AsyncEngine(retry_wait_max=0.1) as engine:
         # Each worker gets one job at a time. The other jobs wait here, and go to the first worker that is free.
         engine.connect("jobs", endpoints, requests_per_member_max=1)
         workers: dict[str, Process] = {}

@@ -28,9 +28,6 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 /// An engine whose calls block. With `thread=True` it also runs while the program does other things.
 /// Any number of threads may use it.
 ///
-/// Pass `recommended=True` in a new program. The engine then uses the direct transport, its servers shed load, and its
-/// queues are bounded in bytes. Any other setting wins over that.
-///
 /// Without `thread=True`, the engine still starts a helper thread for bursts and backlogs, which sleeps while
 /// nothing waits. It runs the engine between your calls while sent records are queued, and until all messages are
 /// confirmed or 15 s have passed since the last confirmation. When you take a message, its confirmation leaves with
@@ -46,7 +43,7 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 /// that a slow program gets fresher records, and it is restored once you have caught up. With `keep_latest`, it is always 256 times
 /// `inbox_records_max`.
 ///
-/// Settings: `recommended`, `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
+/// Settings: `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
 /// `published_records_max`, `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
 /// `window_bytes_max`, `window_budget_bytes`, `spin_time_max`, `receiving_time_max`, `strict_budget`,
 /// `reserve_connections`, `source_address`, `dscp`, `cap_retransmission`, `shared_memory_bytes_max`, `ring_bytes`, `seed`,

@@ -31,6 +31,12 @@ impl Notice {
         Self("Drained", vec![text(role), text(name), Field::Flag(is_complete)])
     }
 
+    pub(crate) fn stopped(unfinished: w::Unfinished, is_complete: bool) -> Self {
+        let [replies, requests] =
+            [unfinished.replies, unfinished.requests].map(|count| Field::Count(count as u64));
+        Self("Stopped", vec![replies, requests, Field::Flag(is_complete)])
+    }
+
     pub(crate) fn peer(&self) -> Option<&w::Peer> {
         self.1
             .iter()
@@ -106,10 +112,6 @@ impl Notice {
             Event::DescriptorsExhausted => Self("DescriptorsExhausted", vec![]),
             Event::DescriptorsFree { lasted } => {
                 Self("DescriptorsFree", vec![Field::Seconds(lasted.as_secs_f64())])
-            }
-            Event::Stopped { unfinished, .. } => {
-                let counts = [unfinished.replies, unfinished.requests];
-                Self("Stopped", counts.map(|count| Field::Count(count as u64)).into())
             }
             Event::Session(ref event) => return Self::of_session(event),
             _ => return None,

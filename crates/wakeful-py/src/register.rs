@@ -20,15 +20,12 @@ const WEIGHT: w::Weight = match w::Weight::new(100) {
 
 /// Returns the engine, its inbox, whether it gets a thread, and whether its budget is strict.
 pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, bool)> {
-    let is_recommended = options.take("recommended")?.unwrap_or(false);
+    // This argument chooses nothing.
+    options.take::<bool>("recommended")?;
     let is_strict: bool = options.take("strict_budget")?.unwrap_or(false);
-    let mut builder = if is_recommended { w::EngineBuilder::recommended() } else { w::EngineBuilder::new() };
-    builder = builder.deferred_flush(!is_strict).strict_budget(is_strict);
-    // As in a `Config`, the default budget counts as unset.
-    let budget = options.take("receiving_time_max")?.filter(|it| *it != std::time::Duration::from_millis(2));
-    builder = budget.into_iter().fold(builder, w::EngineBuilder::receiving_time_max);
+    let mut builder = w::EngineBuilder::new().deferred_flush(!is_strict).strict_budget(is_strict);
     apply!(options, builder: transport, queue_frames_max, published_records_max, connections_max, requests_max);
-    apply!(options, builder: replies_max, retry_wait_max, seed);
+    apply!(options, builder: replies_max, receiving_time_max, retry_wait_max, seed);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     apply!(options, builder: source_address, dscp, cap_retransmission, shared_memory_bytes_max, ring_bytes);
     apply!(options, builder: share_time_max, share_bytes_max, tls_time_max, pause_records_max, pause_bytes_max);

@@ -1,5 +1,4 @@
 import asyncio
-import functools
 import inspect
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,10 +10,6 @@ import uvloop
 from kit import Make
 
 import wakeful as w
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "older_defaults(why): the test is about the older defaults, and keeps them")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -34,26 +29,12 @@ def loop_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
     return kind
 
 
-@pytest.fixture(autouse=True)
-def set_up(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With `RECOMMENDED`, gives each engine the recommended set-up, also in the programs that a test starts.
-
-    `w.Engine` and `w.AsyncEngine` are no classes then. A test that needs a class imports it by its name.
-    """
-    if kit.IS_RECOMMENDED and not request.node.get_closest_marker("older_defaults"):
-        for name in ("Engine", "AsyncEngine"):
-            monkeypatch.setattr(w, name, functools.partial(getattr(w, name), recommended=True))
-            choice = f"import functools; w.{name} = functools.partial(w.{name}, recommended=True)\n"
-            monkeypatch.setattr(kit, "PRELUDE", kit.PRELUDE + choice)
-
-
 @pytest.fixture
 def make() -> Iterator[Make]:
-    """Makes engines, by default on the direct transport, and closes them after the test."""
+    """Makes engines, and closes them after the test."""
     engines: list[w.Engine] = []
 
     def new(**options: Any) -> w.Engine:
-        options.setdefault("transport", "direct")
         engines.append(w.Engine(**options))
         return engines[-1]
 

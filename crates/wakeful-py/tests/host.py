@@ -8,14 +8,12 @@ Usage: host.py blocking|thread|asyncio ENDPOINT [drain]
 
 import asyncio
 import logging
-import os
 import sys
 import time
 
 import wakeful as w
 
 BEGUN = time.monotonic()
-IS_RECOMMENDED = "RECOMMENDED" in os.environ
 
 
 def tell(line: str) -> None:
@@ -44,7 +42,7 @@ def handle(engine: w.BaseEngine, event: w.Event) -> None:
 
 
 def blocking(endpoint: str, drains: bool, thread: bool) -> None:
-    with w.Engine(recommended=IS_RECOMMENDED, thread=thread) as engine:
+    with w.Engine(thread=thread) as engine:
         engine.connect("orders", endpoint)
         for event in engine:
             handle(engine, event)
@@ -55,7 +53,7 @@ def blocking(endpoint: str, drains: bool, thread: bool) -> None:
 
 
 async def awaiting(endpoint: str, drains: bool) -> None:
-    async with w.AsyncEngine(recommended=IS_RECOMMENDED) as engine:
+    async with w.AsyncEngine() as engine:
         engine.connect("orders", endpoint)
         async for event in engine:
             handle(engine, event)

@@ -1,6 +1,5 @@
 """What the tests share. Every wait is for an event, and fails after `PATIENCE` seconds."""
 
-import os
 import subprocess
 import sys
 import textwrap
@@ -15,7 +14,6 @@ import wakeful as w
 PRELUDE = "import os, sys, wakeful as w\n"
 ANY = "tcp://127.0.0.1:0"
 PATIENCE = 30.0
-IS_RECOMMENDED = "RECOMMENDED" in os.environ
 T = TypeVar("T")
 Make = Callable[..., w.Engine]
 

@@ -8,10 +8,9 @@ from contextlib import contextmanager
 from typing import Any, Literal, TypeVar
 
 import pytest
-from kit import ANY, IS_RECOMMENDED, PATIENCE, Make, echo, until
+from kit import ANY, PATIENCE, Make, echo, until
 
 import wakeful as w
-from wakeful import AsyncEngine
 
 T = TypeVar("T")
 Scene = Callable[[w.AsyncEngine, w.AsyncEngine], Awaitable[None]]
@@ -75,15 +74,17 @@ def test_cancelling_the_task_cancels_the_request() -> None:
     play(scene)
 
 
-@pytest.mark.older_defaults("under `shed_load`, a request that nobody reads may be declined before its time-out")
 def test_failures_raise_and_time_outs_come_without_input() -> None:
     async def scene(server: w.AsyncEngine, client: w.AsyncEngine) -> None:
         task = asyncio.create_task(client.request("orders", b"dropped", timeout=1000))
         await next_of(server, w.Request)
         with pytest.raises(w.DeclinedError, match="InternalFailure"):
             await task
+        # Load shedding would decline a request that nobody reads before its time-out.
+        client.connect("patient", server.serve("patient", ANY, shed_load=False))
+        await client.send("patient", b"connected")
         with pytest.raises(w.RequestTimeoutError):
-            await client.request("orders", b"unread", timeout=0.02)
+            await client.request("patient", b"unread", timeout=0.02)
         server.unregister("server", "orders")
         await next_of(client, w.Lost)
         with pytest.raises(w.NoRouteError):
@@ -183,7 +184,7 @@ def test_the_loop_learns_the_due_time_from_a_turn_within_a_call() -> None:
 
 @pytest.mark.parametrize("thread", [False, True])
 def test_an_idle_engine_does_not_poll(thread: bool) -> None:
-    class Counting(AsyncEngine):
+    class Counting(w.AsyncEngine):
         turns = 0
 
         def _turn(self) -> None:
@@ -191,7 +192,7 @@ def test_an_idle_engine_does_not_poll(thread: bool) -> None:
             super()._turn()
 
     async def main() -> None:
-        async with Counting(recommended=IS_RECOMMENDED, thread=thread) as engine:
+        async with Counting(thread=thread) as engine:
             engine.serve("orders", ANY)
             # The engine's own thread takes over meanwhile.
             threading.Event().wait(0.05)

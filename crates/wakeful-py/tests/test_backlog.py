@@ -5,6 +5,7 @@ import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Literal
 
 import pytest
 from kit import ANY, PATIENCE, Make, count, ending, eventually, line, pair, program, running, until
@@ -42,7 +43,7 @@ def test_a_large_reply_leaves_while_its_server_makes_no_call(make: Make) -> None
 SEND = "engine.connect('orders', sys.argv[1]); [engine.send('orders', bytes(65536)) for _ in range(100)]"
 ENDS = [
     f"with w.Engine() as engine: {SEND}",
-    f"engine = w.Engine(transport='direct'); {SEND}",
+    f"engine = w.Engine(transport='libzmq'); {SEND}",
     f"def main(): engine = w.Engine(thread=True); {SEND}\nmain()",
     f"""
     import asyncio
@@ -226,13 +227,14 @@ def test_a_close_waits_for_the_queue_of_a_session(make: Make, caplog: pytest.Log
     assert names[: sent + 1] == ["SessionMessage"] * sent + ["SessionClosed"]
 
 
-def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make, transport: Literal["direct", "libzmq"]) -> None:
     server = make(thread=True)
     at = server.serve("orders", ANY)
 
     async def main() -> None:
         # Only the loop retries a full queue of libzmq, so that queue must hold the frames of all rounds.
-        async with w.AsyncEngine(queue_frames_max=1000) as engine:
+        async with w.AsyncEngine(transport=transport, queue_frames_max=1000) as engine:
             engine.connect("orders", at)
             await engine.send("orders", b"first")
             until(server, w.Message)
@@ -277,7 +279,7 @@ def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscr
 
 @pytest.mark.parametrize("serves_first", [True, False])
 def test_a_service_with_a_publisher_is_not_ready_while_it_starts(make: Make, serves_first: bool) -> None:
-    service, client = make(transport="direct"), make(transport="direct")
+    service, client = make(), make()
     if not serves_first:
         service.bind_publisher("status", ANY)
     client.connect("orders", service.serve("orders", ANY))
@@ -290,7 +292,7 @@ def test_a_service_with_a_publisher_is_not_ready_while_it_starts(make: Make, ser
 
 
 def test_a_publisher_that_loads_its_retained_records_shows_no_empty_state(make: Make) -> None:
-    publisher, subscriber = make(transport="direct"), make(transport="direct", thread=True)
+    publisher, subscriber = make(), make(thread=True)
     at = publisher.bind_publisher("state", ANY, numbered=True, retain_latest=1 << 20)
     subscriber.subscribe("state", at, numbered=True, report_caught_up=True)
     assert not subscriber.wait(0.5)

@@ -9,10 +9,9 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ANY, IS_RECOMMENDED, PATIENCE, Make, ending, eventually, pair, program, until
+from kit import ANY, PATIENCE, Make, ending, eventually, pair, program, until
 
 import wakeful as w
-from wakeful import Engine
 
 
 def test_a_thread_closes_an_async_engine_after_the_main_thread_has_returned() -> None:
@@ -32,7 +31,7 @@ def test_a_thread_closes_an_async_engine_after_the_main_thread_has_returned() ->
 def test_dropped_async_engines_close_while_their_loop_lives(on_thread: bool) -> None:
     async def scene() -> None:
         before = len(os.listdir("/dev/fd"))
-        engines = [w.AsyncEngine(transport="direct") for _ in range(20)]
+        engines = [w.AsyncEngine() for _ in range(20)]
         watched = [weakref.ref(engine) for engine in engines if engine.serve("orders", ANY)]
         await asyncio.sleep(0.01)
         if on_thread:
@@ -60,13 +59,12 @@ def test_the_loop_runs_while_a_dropped_engine_delivers_its_backlog() -> None:
     asyncio.run(scene())
 
 
-@pytest.mark.older_defaults("the send queue must take 100 MB")
 def test_a_dropped_engine_outlasts_a_stalled_receiver_and_frees_the_executor() -> None:
     async def scene() -> None:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
-        async with w.AsyncEngine(transport="direct") as server:
-            client = w.AsyncEngine(transport="direct")
-            client.connect("orders", server.serve("orders", ANY))
+        async with w.AsyncEngine() as server:
+            client = w.AsyncEngine()
+            client.connect("orders", server.serve("orders", ANY), queue_bytes_max=128 << 20)
             for _ in range(100):
                 await client.send("orders", bytes(1_000_000), timeout=PATIENCE)
             del client
@@ -133,10 +131,10 @@ def test_a_request_of_a_session_keeps_its_blocking_engine_until_it_is_answered(m
 
 
 def test_an_engine_that_only_its_own_request_holds_is_collected(make: Make) -> None:
-    class Server(Engine):
+    class Server(w.Engine):
         held: w.Request
 
-    server = Server(recommended=IS_RECOMMENDED, thread=True)
+    server = Server(thread=True)
     client = make(thread=True)
     client.connect("orders", server.serve("orders", ANY))
     client.submit("orders", b"?", timeout=PATIENCE)

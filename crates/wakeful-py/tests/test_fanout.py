@@ -16,7 +16,7 @@ RECEIVED = "wakeful_received_records_total"
 
 
 def test_a_large_replay_fits_the_inbox_and_caught_up_follows_it(make: Make) -> None:
-    with w.Engine(transport="direct", thread=True) as feed:
+    with w.Engine(thread=True) as feed:
         at, trader = feed.bind_publisher("prices", ANY, numbered=True, retain_latest=1 << 30), make(thread=True)
         for topic in range(76_000):
             feed.publish("prices", b"t%d" % topic)
@@ -31,7 +31,7 @@ def test_a_large_replay_fits_the_inbox_and_caught_up_follows_it(make: Make) -> N
 
 
 def test_what_a_bounded_inbox_drops_is_one_gap_for_each_topic(make: Make) -> None:
-    with w.Engine(transport="direct", thread=True) as feed:
+    with w.Engine(thread=True) as feed:
         at, trader = feed.bind_publisher("prices", ANY, numbered=True), make(thread=True, inbox_records_max=1)
         trader.subscribe("prices", at, numbered=True)
         until(trader, w.PublisherReady)
@@ -53,7 +53,7 @@ def test_a_publisher_on_libzmq_can_neither_wait_nor_mark_its_state(make: Make) -
 
 
 def test_publish_wait_times_out_behind_a_frozen_subscriber_and_loses_nothing(make: Make) -> None:
-    with w.Engine(transport="direct", thread=True) as feed:
+    with w.Engine(thread=True) as feed:
         at, trader = feed.bind_publisher("prices", ANY, numbered=True, queue_records_max=10), make()
         trader.subscribe("prices", at, numbered=True, queue_records_max=2)
         until(trader, w.PublisherReady)
@@ -68,7 +68,7 @@ def test_publish_wait_times_out_behind_a_frozen_subscriber_and_loses_nothing(mak
 
 def test_an_async_publisher_goes_at_the_pace_of_its_subscriber(make: Make) -> None:
     async def main() -> None:
-        async with w.AsyncEngine(transport="direct") as feed:
+        async with w.AsyncEngine() as feed:
             at, trader = feed.bind_publisher("prices", ANY, numbered=True, queue_records_max=2), make()
             trader.subscribe("prices", at, numbered=True, queue_records_max=2)
             await asyncio.to_thread(until, trader, w.PublisherReady)
@@ -82,7 +82,7 @@ def test_an_async_publisher_goes_at_the_pace_of_its_subscriber(make: Make) -> No
 
 def test_a_flood_of_gaps_loses_none_and_displaces_no_other_event(make: Make) -> None:
     topics = 70_000
-    with w.Engine(transport="direct", thread=True) as feed:
+    with w.Engine(thread=True) as feed:
         at, trader = feed.bind_publisher("prices", ANY, numbered=True), make(thread=True)
         trader.subscribe("prices", at, numbered=True, report_caught_up=True)
         until(trader, w.CaughtUp)

@@ -117,8 +117,9 @@ def test_a_drain_in_which_the_inbox_drops_records_is_incomplete(make: Make) -> N
     publisher.stop()
     eventually(lambda: "ready 1" not in subscriber.snapshot() and "lost" in subscriber.snapshot().lower())
     subscriber.drain(30)
-    assert any(isinstance(event, w.Dropped) for event in list(subscriber))
-    assert not subscriber.is_drain_complete()
+    *events, last = subscriber
+    assert any(isinstance(event, w.Dropped) for event in events)
+    assert last == w.Stopped(0, 0, is_complete=False) and not subscriber.is_drain_complete()
 
 
 def test_a_session_that_floods_is_closed_and_its_neighbour_stays(make: Make) -> None:

@@ -28,7 +28,7 @@ SERVER = """
 
 SENDER = """
     import time
-    engine = w.Engine(transport="direct")
+    engine = w.Engine()
     engine.connect("jobs", sys.argv[1])
     for _ in range(120):
         engine.send("jobs", b"job")

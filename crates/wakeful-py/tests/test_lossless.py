@@ -47,7 +47,7 @@ def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> 
 
 @pytest.mark.parametrize("thread", [False, True])
 def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Make, thread: bool) -> None:
-    producer, stage = make(thread=True, transport="direct"), make(thread=thread, transport="direct")
+    producer, stage = make(thread=True), make(thread=thread)
     consumer = make(thread=True, inbox_bytes_max=1 << 16)
     raw = producer.bind_publisher("raw", ANY, numbered=True, require_subscribers=1)
     cooked = stage.bind_publisher("cooked", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
@@ -79,7 +79,7 @@ def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Ma
 
 
 def test_the_drain_of_a_subscriber_is_incomplete_if_the_inbox_drops_its_records(make: Make) -> None:
-    producer, reader = make(thread=True, transport="direct"), make(inbox_records_max=1)
+    producer, reader = make(thread=True), make(inbox_records_max=1)
     reader.subscribe("raw", producer.bind_publisher("raw", ANY, numbered=True), numbered=True)
     until(reader, w.PublisherReady)
     for _ in range(500):
@@ -133,7 +133,7 @@ def test_an_async_reader_pushes_back(make: Make) -> None:
     async def main() -> None:
         producer = make(thread=True)
         at = producer.bind_publisher("frames", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
-        async with w.AsyncEngine(transport="direct", inbox_bytes_max=1 << 16) as recorder:
+        async with w.AsyncEngine(inbox_bytes_max=1 << 16) as recorder:
             recorder.subscribe("frames", at, numbered=True, backpressure=True)
             accepted = await asyncio.to_thread(fill, producer, bytes(1 << 20))
             numbers = []

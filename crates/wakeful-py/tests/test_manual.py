@@ -72,7 +72,7 @@ def test_a_frame_in_the_place_of_the_topic_gets_a_warning(make: Make) -> None:
 def test_a_program_that_only_publishes_sees_the_hint_about_a_full_queue() -> None:
     source = f"""
         import time
-        source, sink = w.Engine(transport="direct"), w.Engine(transport="direct")
+        source, sink = w.Engine(), w.Engine()
         sink.subscribe("frames", source.bind_publisher("frames", "{ANY}", numbered=True, queue_records_max=2), numbered=True)
         while not sink.wait(0.01):
             source.wait(0.01)
@@ -99,7 +99,7 @@ def test_at_twice_its_capacity_the_asyncio_server_answers_or_declines_every_requ
             return error.reason
 
     async def overload() -> list[str]:
-        async with w.AsyncEngine(recommended=True) as server, w.AsyncEngine(recommended=True) as client:
+        async with w.AsyncEngine() as server, w.AsyncEngine() as client:
             client.connect("orders", printed["listen"](server))
             serving = asyncio.create_task(printed["serve"](server))
             outcomes = await asyncio.gather(*(ask(client, number / 400) for number in range(1200)))

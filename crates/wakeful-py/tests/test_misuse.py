@@ -19,7 +19,6 @@ import pytest
 from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
 
 import wakeful as w
-from wakeful import Engine
 
 
 @pytest.mark.parametrize("timeout", [math.nan, -1, math.inf, 1e300, 1e10])
@@ -58,6 +57,7 @@ BAD: list[tuple[Callable[[Any], object], type[Exception], str]] = [
     (lambda it: it.subscribe("prices", [], filters=5), TypeError, "filters"),
     (lambda it: it.unregister("cook", "orders"), w.ArgumentError, "role"),
     (lambda it: it.resume(), w.StateError, "already"),
+    (lambda it: type(it)(receiving_time_max=1), w.ArgumentError, "is 1s; it must be 100µs to 100ms"),
     (lambda it: type(it)(transport="pigeon"), w.ArgumentError, "direct, libzmq"),
     (lambda it: type(it)(requests_max=0), w.ArgumentError, "requests_max"),
     (lambda it: type(it)(inbox_records_max=0), w.ArgumentError, "inbox_records_max"),
@@ -210,10 +210,10 @@ def test_a_signal_handler_may_drain_the_waiting_engine() -> None:
     with program(source) as process:
         assert line(process) == "waiting"
         process.terminate()
-        assert ending(process) == (0, "[Stopped(replies=0, requests=0)]\n")
+        assert ending(process) == (0, "[Stopped(replies=0, requests=0, is_complete=False)]\n")
 
 
-@pytest.mark.parametrize("options", ["", "thread=True", "transport='direct'"])
+@pytest.mark.parametrize("options", ["", "thread=True", "transport='libzmq'"])
 def test_a_forked_child_is_refused_and_harms_nobody(make: Make, options: str) -> None:
     client = make(thread=True)
     source = f"""
@@ -260,7 +260,7 @@ def test_a_server_with_a_forked_pool_can_close_and_serve_again(transport: str, s
     "rest",
     [
         "engine = w.Engine(); start(engine); next(iter(engine))",
-        "engine = w.Engine(thread=True, transport='direct'); start(engine); engine.wait()",
+        "engine = w.Engine(thread=True); start(engine); engine.wait()",
         """
         engine, entered = w.Engine(), threading.Event()
         start(engine)
@@ -341,8 +341,10 @@ def test_help_lists_the_settings_that_the_stubs_have() -> None:
         )
     calls = re.findall(r"def (\w+)\(.*Unpack\[(\w+)\]", stubs)
     assert len(calls) == 9
+    # This argument has no effect, so only the type checker knows it.
+    settings["_EngineOptions"].remove("recommended")
     for call, options in calls:
-        text = (Engine if call == "__new__" else getattr(Engine, call)).__doc__
+        text = (w.Engine if call == "__new__" else getattr(w.Engine, call)).__doc__
         assert set(re.findall(r"`(\w+)`", str(text).split("Settings:")[1])) == settings[options]
 
 
@@ -358,5 +360,5 @@ def test_a_source_address_and_a_dscp_need_the_direct_transport() -> None:
     with pytest.raises(w.ArgumentError, match="dscp needs the direct transport"):
         w.Engine(transport="libzmq", dscp=46)
     with pytest.raises(w.ArgumentError, match="source_address"):
-        w.Engine(transport="direct", source_address="localhost")
-    w.Engine(transport="direct", source_address="127.0.0.2", dscp=46, cap_retransmission=False).close()
+        w.Engine(source_address="localhost")
+    w.Engine(source_address="127.0.0.2", dscp=46, cap_retransmission=False).close()

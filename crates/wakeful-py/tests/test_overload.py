@@ -33,7 +33,7 @@ def test_a_gather_that_takes_two_fifths_of_its_time_out_is_answered() -> None:
                 event.reply()
 
     async def main() -> None:
-        async with w.AsyncEngine(recommended=True) as server, w.AsyncEngine(recommended=True) as client:
+        async with w.AsyncEngine() as server, w.AsyncEngine() as client:
             client.connect("orders", server.serve("orders", ANY))
             working = asyncio.create_task(work(server))
             replies = await asyncio.gather(*(client.request("orders", b"?", timeout=5) for _ in range(50)))
@@ -45,7 +45,7 @@ def test_a_gather_that_takes_two_fifths_of_its_time_out_is_answered() -> None:
 
 def test_a_server_whose_tasks_are_all_busy_declines_before_the_time_out() -> None:
     async def main() -> None:
-        async with w.AsyncEngine(recommended=True) as server, w.AsyncEngine(recommended=True) as client:
+        async with w.AsyncEngine() as server, w.AsyncEngine() as client:
             client.connect("orders", server.serve("orders", ANY))
             with pytest.raises(w.DeclinedError, match="CapacityExceeded"):
                 await client.request("orders", b"?", timeout=2)

@@ -6,9 +6,10 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
-from kit import ANY, Make, count, eventually, pair, running, until
+from kit import ANY, PATIENCE, Make, count, eventually, pair, running, until
 
 import wakeful as w
 
@@ -231,9 +232,26 @@ def test_tls_verifies_both_ends(make: Make, tmp_path: Path) -> None:
         assert client.request(until(client, w.SessionOpened).session, w.Packet("a", b"b")).payload == b"b"
 
 
-@pytest.mark.older_defaults("it is about that default")
-def test_the_default_transport_is_libzmq(tmp_path: Path) -> None:
-    with w.Engine() as engine, pytest.raises(w.RegisterError, match="direct"):
+@pytest.mark.parametrize(("removed", "kept"), [("listener", "dialler"), ("dialler", "listener")])
+def test_a_listener_and_a_dialler_of_one_name_end_one_by_one(make: Make, removed: Any, kept: Any) -> None:
+    relay, callers = make(thread=True), {"listener": make(thread=True), "dialler": make(thread=True)}
+    callers["listener"].dial_session("game", relay.listen_sessions("game", ANY))
+    relay.dial_session("game", callers["dialler"].listen_sessions("game", ANY))
+    for role, caller in callers.items():
+        caller.submit(until(caller, w.SessionOpened).session, w.Packet(role, b""), timeout=PATIENCE)
+    eventually(lambda: count(relay, "wakeful_replies_owed") == 2)
+    relay.unregister(removed, "game")
+    until(callers[removed], w.SessionClosed)
+    request = until(relay, w.SessionRequest)
+    assert request.packet.name == kept and request.reply(request.packet)
+    until(callers[kept], w.SessionReply)
+    with pytest.raises(w.RegisterError):
+        relay.unregister(removed, "game")
+    relay.unregister(kept, "game")
+
+
+def test_libzmq_refuses_tls(tmp_path: Path) -> None:
+    with w.Engine(transport="libzmq") as engine, pytest.raises(w.RegisterError, match="direct"):
         engine.connect("orders", "ipc:///no/such/socket", tls=w.Tls(authorities=issue(tmp_path, "front")[0]))
 
 
@@ -248,7 +266,7 @@ def test_a_drain_finishes_accepted_work_and_ends_the_iteration(make: Make) -> No
         client.send("orders", b"late", timeout=0)
     request.reply(b"done")
     assert until(client, w.Reply).data == b"done"
-    assert list(server)[-1] == w.Stopped(0, 0)
+    assert list(server)[-1] == w.Stopped(0, 0, is_complete=True)
     assert server.is_drain_complete()
     assert until(client, w.Lost).reason == "orderly"
 
@@ -276,7 +294,7 @@ def test_metrics_and_logs_tell_of_a_loss(make: Make, caplog: pytest.LogCaptureFi
 
 
 def test_a_late_subscriber_gets_the_retained_record_with_its_number(make: Make) -> None:
-    with w.Engine(transport="direct", thread=True) as feed:
+    with w.Engine(thread=True) as feed:
         at, trader = feed.bind_publisher("prices", ANY, numbered=True, retain_latest=4096), make()
         for topic in (b"CHF", b"EUR", b"EUR"):
             feed.publish("prices", topic, b"1.1")
@@ -307,7 +325,7 @@ def test_a_session_has_a_round_trip_after_its_first_pong(make: Make) -> None:
 
 def test_engines_that_sleep_exchange_large_records_through_shared_memory() -> None:
     def engine() -> w.Engine:
-        return w.Engine(transport="direct", thread=True, shared_memory_bytes_max=1 << 20, ring_bytes=1 << 16)
+        return w.Engine(thread=True, shared_memory_bytes_max=1 << 20, ring_bytes=1 << 16)
 
     with engine() as server, engine() as client:
         client.connect("orders", server.serve("orders", "ipc://*"))

@@ -49,8 +49,8 @@ _DeclineReason: TypeAlias = Literal[
 
 @type_check_only
 class _EngineOptions(TypedDict, total=False):
-    recommended: bool
     transport: Literal["direct", "libzmq"]
+    recommended: bool  # Accepted, and without effect.
     thread: bool
     tls: Tls | None
     inbox_records_max: int

@@ -126,7 +126,7 @@ class CaughtUp:
 
 @dataclass(frozen=True, slots=True)
 class CatchUpUnsupported:
-    """A publisher will never cause `CaughtUp`, because it uses libzmq, is older than 0.1.5, or is behind a proxy."""
+    """A publisher will never cause `CaughtUp`: it uses libzmq, is another implementation, or is behind a proxy."""
 
     channel: str
     endpoint: str
@@ -234,10 +234,14 @@ class DescriptorsFree:
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """The last event of the engine. It counts the requests that it did not answer, and its own that were cut off."""
+    """The last event of the engine. It counts the requests that it did not answer, and its own that were cut off.
+
+    `is_complete` is true after a drain that nothing has cut short, and in which the inbox has dropped nothing.
+    """
 
     replies: int
     requests: int
+    is_complete: bool
 
 
 Event: TypeAlias = (

@@ -80,7 +80,7 @@ pub(crate) enum Item {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Addressee<'a> {
     Topology(&'a w::TopologyName),
-    Sessions(&'a w::ChannelName),
+    Sessions { channel: &'a w::ChannelName, is_listener: bool },
 }
 
 /// How a request of this engine has ended.
@@ -490,7 +490,11 @@ impl Inbox {
                     *is_complete && !has_dropped,
                 ));
             }
-            Event::Stopped { .. } => self.is_stopped = true,
+            Event::Stopped { unfinished, is_complete, .. } => {
+                self.is_stopped = true;
+                let has_dropped = self.has_dropped_in_drain == Some(true);
+                return self.push_notice(Notice::stopped(*unfinished, *is_complete && !has_dropped));
+            }
             _ => {}
         }
         if let Some(notice) = Notice::of(event) {
@@ -599,7 +603,9 @@ impl Item {
                 Self::Request(origin, copied, token)
             }
             Self::SessionRequest(session, packet, token) => {
-                let token = check(token, Addressee::Sessions(session.channel()))?;
+                let to =
+                    Addressee::Sessions { channel: session.channel(), is_listener: !session.is_dialled() };
+                let token = check(token, to)?;
                 Self::SessionRequest(session, packet, token)
             }
             other => other,

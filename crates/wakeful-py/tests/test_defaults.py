@@ -1,5 +1,6 @@
-"""What `recommended=True` gives with nothing else set, and how its parts are turned off."""
+"""What an engine does with nothing set, and how each default is turned off."""
 
+import asyncio
 import time
 from typing import Any
 
@@ -9,21 +10,28 @@ from kit import ANY, PATIENCE, Make, count, eventually, until
 import wakeful as w
 
 
-def recommended(make: Make, **options: Any) -> w.Engine:
-    return make(recommended=True, **{"transport": None, **options})
-
-
 def test_the_transport_is_the_direct_one_unless_another_is_given(make: Make) -> None:
-    recommended(make).bind_publisher("prices", ANY, retain_latest=4096)
+    make().bind_publisher("prices", ANY, retain_latest=4096)
     with pytest.raises(w.RegisterError, match="libzmq"):
-        recommended(make, transport="libzmq").bind_publisher("prices", ANY, retain_latest=4096)
+        make(transport="libzmq").bind_publisher("prices", ANY, retain_latest=4096)
+
+
+@pytest.mark.parametrize("value", [True, False])
+def test_recommended_chooses_nothing(make: Make, value: bool) -> None:
+    async def bind() -> None:
+        async with w.AsyncEngine(recommended=value) as engine:
+            engine.bind_publisher("prices", ANY, retain_latest=4096)
+
+    # Only the direct transport retains.
+    make(recommended=value).bind_publisher("prices", ANY, retain_latest=4096)
+    asyncio.run(bind())
 
 
 @pytest.mark.parametrize(("options", "is_shed"), [({}, True), ({"shed_load": False}, False)])
 def test_a_request_is_shed_after_three_quarters_of_its_time_out_in_the_inbox(
     make: Make, options: dict[str, Any], is_shed: bool
 ) -> None:
-    server, client = recommended(make, thread=True), recommended(make, thread=True)
+    server, client = make(thread=True), make(thread=True)
     client.connect("orders", server.serve("orders", ANY, **options))
     until(client, w.Ready)
     client.submit("orders", b"hasty", timeout=2)
@@ -35,7 +43,7 @@ def test_a_request_is_shed_after_three_quarters_of_its_time_out_in_the_inbox(
 
 @pytest.mark.parametrize(("options", "least", "most"), [({}, 8, 10), ({"queue_bytes_max": 0}, 127, 129)])
 def test_a_send_queue_holds_8_mib(make: Make, options: dict[str, Any], least: int, most: int) -> None:
-    server, client = recommended(make, thread=True), recommended(make)
+    server, client = make(thread=True), make()
     client.connect("orders", server.serve("orders", ANY), **options)
     until(client, w.Ready)
     with pytest.raises(w.WouldBlockError):
@@ -45,7 +53,7 @@ def test_a_send_queue_holds_8_mib(make: Make, options: dict[str, Any], least: in
 
 
 def test_a_burst_of_50_000_records_arrives_in_full(make: Make) -> None:
-    feed, reader = recommended(make, thread=True), recommended(make)
+    feed, reader = make(thread=True), make()
     reader.subscribe("prices", feed.bind_publisher("prices", ANY, numbered=True), numbered=True)
     until(reader, w.PublisherReady)
     for number in range(50_000):
