@@ -556,7 +556,7 @@ impl w::Host for Inbox {
                 },
             ),
             Event::Published { publisher, topic, parts, .. } => {
-                self.published(publisher, topic, parts, outbox)
+                self.published(publisher, topic, parts, outbox);
             }
             Event::Gap { publisher, topic, missed, .. } => self.gap(publisher, topic, missed),
             Event::Session(event) => self.on_session_event(event, outbox),
