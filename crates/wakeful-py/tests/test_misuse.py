@@ -210,7 +210,7 @@ def test_a_signal_handler_may_drain_the_waiting_engine() -> None:
     with program(source) as process:
         assert line(process) == "waiting"
         process.terminate()
-        assert ending(process) == (0, "[Stopped(replies=0, requests=0, is_complete=False)]\n")
+        assert ending(process) == (0, "[Stopped(replies=0, requests=0, is_complete=True)]\n")
 
 
 @pytest.mark.parametrize("options", ["", "thread=True", "transport='libzmq'"])

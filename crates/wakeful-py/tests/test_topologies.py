@@ -234,17 +234,21 @@ def test_tls_verifies_both_ends(make: Make, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("removed", "kept"), [("listener", "dialler"), ("dialler", "listener")])
 def test_a_listener_and_a_dialler_of_one_name_end_one_by_one(make: Make, removed: Any, kept: Any) -> None:
-    relay, callers = make(thread=True), {"listener": make(thread=True), "dialler": make(thread=True)}
-    callers["listener"].dial_session("game", relay.listen_sessions("game", ANY))
-    relay.dial_session("game", callers["dialler"].listen_sessions("game", ANY))
-    for role, caller in callers.items():
-        caller.submit(until(caller, w.SessionOpened).session, w.Packet(role, b""), timeout=PATIENCE)
-    eventually(lambda: count(relay, "wakeful_replies_owed") == 2)
+    relay, player, game = make(thread=True), make(thread=True), make(thread=True)
+    player.dial_session("game", relay.listen_sessions("game", ANY))
+    relay.dial_session("game", game.listen_sessions("game", ANY))
+    upstream = until(game, w.SessionOpened).session
+    player.submit(until(player, w.SessionOpened).session, w.Packet("login", b""), timeout=PATIENCE)
+    eventually(lambda: count(relay, "wakeful_replies_owed") == 1)
     relay.unregister(removed, "game")
-    until(callers[removed], w.SessionClosed)
-    request = until(relay, w.SessionRequest)
-    assert request.packet.name == kept and request.reply(request.packet)
-    until(callers[kept], w.SessionReply)
+    if kept == "listener":
+        until(game, w.SessionClosed)
+        assert until(relay, w.SessionRequest).reply(w.Packet("login", b"welcome"))
+        until(player, w.SessionReply)
+    else:
+        until(player, w.SessionClosed)
+        assert game.push([upstream], w.Packet("state", b"")) == 1
+        assert until(relay, w.SessionMessage).packet.name == "state"
     with pytest.raises(w.RegisterError):
         relay.unregister(removed, "game")
     relay.unregister(kept, "game")
