@@ -67,7 +67,8 @@ impl Engine {
             next_look = patience.next_look(self.core.clock.now(), backlog(&self.core));
         }
         let left = backlog(&self.core);
-        if !left.is_empty() {
+        // A stop that has ended by itself has every confirmation. Only its own notices may still lack TCP's acknowledgement.
+        if next_look.is_none() && !left.is_empty() {
             warn_of(left);
             // libzmq's sockets need not wait for the same peers again.
             self.core.host.is_dropped = false;
