@@ -35,14 +35,15 @@ pub struct wakeful_config {
     pub size: u32,
     /// The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
     pub queue_frames_max: u16,
-    /// The length of the queue between a publisher and a subscriber. Default 1,000; 2 to 10,000.
+    /// The length of each queue between a publisher and a subscriber. If it is unset, a publisher on the direct transport
+    /// has 64 MiB for each subscriber, and other queues 1,000 records. Default none; 2 to 10,000.
     pub published_records_max: u16,
     /// What one connection may bring in one turn. Default 256 KiB; 4 KiB to 16 MiB.
     pub share_bytes_max: u64,
     /// How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     pub share_time_max: u64,
-    /// The budget of `wakeful_turn`, with the host's callback. Unless it is set, events that wait may take 25 ms more.
-    /// Default 2 ms; 100 us to 100 ms.
+    /// The budget of `wakeful_turn`, with the host's callback.
+    /// Default 2 ms, and up to 25 ms more for events that wait; 100 us to 100 ms.
     pub receiving_time_max: u64,
     /// What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     pub pause_bytes_max: u64,
