@@ -9,6 +9,7 @@ use crate::engine::Engine;
 pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 use crate::error::RegisterError;
 use crate::host::{Host, Outbox};
+pub use crate::io::Backlog;
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
@@ -44,6 +45,14 @@ pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
 /// `Event::Stopped`.
 pub fn shorten_drain(engine: &mut Engine) {
     engine.shorten_drain();
+}
+
+/// The longest time for which [`stop_for_good`] waits.
+pub const DROP_TIME_MAX: Duration = crate::io::DROP_TIME_MAX;
+
+/// Returns what has not reached its peer's machine yet. It lacks what libzmq has taken. This costs a system call for each connection.
+pub fn backlog(engine: &Engine) -> Backlog {
+    engine.backlog()
 }
 
 /// Stops an engine with the wait of a drop, but passes the last events to a host.

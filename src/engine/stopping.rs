@@ -37,6 +37,10 @@ impl Engine {
         host_state::shorten_drain(core, core.clock_now().plus(CLOSE_LINGER));
     }
 
+    pub(crate) fn backlog(&self) -> Backlog {
+        backlog(&self.core)
+    }
+
     /// Stops the engine, and gives the peers the linger time to take the last records.
     pub(super) fn stop_briefly(&mut self, host: &mut dyn AnyHost) {
         let end = self.core().clock.now().plus(CLOSE_LINGER);

@@ -5,13 +5,13 @@ use std::ops::Add;
 
 /// The output that would be lost if the process ended now. It changes whenever a byte leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The messages in the queues of publishers. To add up their sizes would take a pass over each queue.
-    pub(crate) published: u64,
+    pub published: u64,
     /// How much of the oldest of those messages is written.
-    pub(crate) published_written: u64,
+    pub published_written: u64,
 }
 
 impl Backlog {
@@ -19,7 +19,8 @@ impl Backlog {
         Self { bytes, ..Self::default() }
     }
 
-    pub(crate) fn is_empty(self) -> bool {
+    /// Returns whether nothing would be lost.
+    pub fn is_empty(self) -> bool {
         self.bytes == 0 && self.published == 0
     }
 }

@@ -72,4 +72,4 @@ pub(crate) use self::socket::{
     SubscriberCounts,
 };
 pub(crate) use self::transport::Io;
-pub(crate) use backlog::Backlog;
+pub use backlog::Backlog;

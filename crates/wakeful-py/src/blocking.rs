@@ -177,9 +177,10 @@ impl Engine {
 
     /// Waits for what was sent, stops the engine, and frees its sockets. Any thread may call this.
     ///
-    /// It waits until all messages are confirmed, the queues are empty, and the accepted sessions of each listener
-    /// that has sent packets have ended. It gives up at Ctrl-C or after `timeout`, and without a time-out when
-    /// nothing has moved for 5 s. Meanwhile it discards what arrives, and tells the senders so.
+    /// It waits until all messages are confirmed, published records have reached the subscribers' machines, and the
+    /// accepted sessions of each listener that has sent packets have ended. It gives up at Ctrl-C or after `timeout`,
+    /// and without a time-out when nothing has moved for 5 s, or for 15 s while published records wait. Meanwhile it
+    /// discards what arrives, and tells the senders so. libzmq hides its queues of published records, which get 2 s.
     ///
     /// Returns the final value of `unconfirmed`. It logs a warning about those messages, and about received
     /// messages that the program never took.

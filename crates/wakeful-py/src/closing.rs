@@ -3,12 +3,16 @@
 use std::time::{Duration, Instant};
 
 use wakeful as w;
+use wakeful::internal::{self, Backlog as Undelivered, DROP_TIME_MAX};
 
 use crate::logs::{self, Line};
 use crate::state::{Backlog, State, now};
 
 /// A close without a time-out gives up a backlog that has not moved for so long.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for published records. A slow subscriber reads in large steps, and gives no sign of life between them: with
+/// `backpressure` and a handler of 20 ms, it takes 10 s to empty half of its inbox. So it gets as long as any silent peer.
+const FEED_TIMEOUT: Duration = Duration::from_secs(15);
 /// It looks at the backlog, at signals and at the other engines of the process so often.
 const SLICE: Duration = Duration::from_millis(10);
 
@@ -16,12 +20,36 @@ const SLICE: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     backlog: Backlog,
+    /// What has not reached its peer's machine, if the engine has subscribers. They confirm nothing, so only TCP's
+    /// acknowledgements show that they read, and that they have all.
+    undelivered: Undelivered,
+    /// The fewest undelivered bytes since the backlog last moved.
+    bytes_least: u64,
     /// The accepted sessions that may not have read all yet.
     sessions: usize,
-    /// When either last changed.
+    /// When any of these last moved.
     moved_at: Option<Instant>,
+    /// Whether the wait has ended by itself, and has left the time for the wait of a drop.
+    has_time_left: bool,
     /// The received messages that the close has given up.
     untaken: u64,
+}
+
+impl Progress {
+    /// Notes what is left now. Growth is no movement, because each beacon adds to the queue of a frozen subscriber. Nor is
+    /// a fall that only undoes such growth, as when another subscriber acknowledges its beacon.
+    fn note(&mut self, backlog: Backlog, undelivered: Undelivered, sessions: usize) {
+        let has_moved = self.moved_at.is_none()
+            || backlog.queued < self.backlog.queued
+            || backlog.pending != self.backlog.pending
+            || undelivered.published_written != self.undelivered.published_written
+            || undelivered.bytes < self.bytes_least
+            || sessions != self.sessions;
+        if has_moved {
+            (self.moved_at, self.bytes_least) = (Some(now()), undelivered.bytes);
+        }
+        (self.backlog, self.undelivered, self.sessions) = (backlog, undelivered, sessions);
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -52,18 +80,23 @@ impl Linger {
         let backlog = state.backlog();
         let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
+        let undelivered = if may_wait && backlog.has_subscribers {
+            internal::backlog(&state.engine)
+        } else {
+            Undelivered::default()
+        };
         let progress = &mut state.closing;
-        if backlog != progress.backlog || sessions != progress.sessions {
-            progress.backlog = backlog;
-            progress.sessions = sessions;
-            progress.moved_at = Some(now());
-        }
-        if backlog == Backlog::default() && sessions == 0 {
+        progress.note(backlog, undelivered, sessions);
+        let is_done = backlog.queued == 0 && backlog.pending == 0 && undelivered.is_empty() && sessions == 0;
+        progress.has_time_left =
+            is_done && self.timeout.is_none_or(|timeout| now() + DROP_TIME_MAX <= self.begun + timeout);
+        if is_done {
             return Step::Done;
         }
+        let patience = if undelivered.is_empty() { TIMEOUT } else { FEED_TIMEOUT };
         let deadline = match self.timeout {
             Some(timeout) => self.begun + timeout,
-            None => progress.moved_at.unwrap_or(self.begun) + TIMEOUT,
+            None => progress.moved_at.unwrap_or(self.begun) + patience,
         };
         if now() >= deadline {
             return Step::TimedOut;
@@ -84,8 +117,9 @@ impl Linger {
 
 /// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
 pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
-    state.stop();
     let progress = state.closing;
+    // A drop also waits for what the backlog does not show: replies in the kernel, and the queues of libzmq.
+    state.stop(if progress.has_time_left { internal::stop_for_good } else { w::Engine::stop });
     let untaken = progress.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
     let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
     let (unhandled, dropped) =
@@ -96,7 +130,7 @@ pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
     let mut warn = |text: String| lines.push(logs::warning(format!("the engine has closed, and {text}")));
     if unconfirmed > 0 {
         warn(format!("sent messages were never confirmed: {unconfirmed}"));
-    } else if progress.backlog.queued > 0 {
+    } else if progress.backlog.queued > 0 || !progress.undelivered.is_empty() {
         warn("records still waited to be sent".into());
     }
     if progress.sessions > 0 {

@@ -41,12 +41,14 @@ pub(crate) fn now() -> Instant {
 }
 
 /// What calls have accepted, and their peers do not have yet.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Backlog {
     /// A sum of bytes and records that have not left. It only tells whether there are any, and whether they move.
     pub(crate) queued: u64,
     /// The messages whose confirmation can still come.
     pub(crate) pending: u64,
+    /// Whether a publisher on the direct transport has subscribers.
+    pub(crate) has_subscribers: bool,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
@@ -202,11 +204,11 @@ impl State {
         self.may_have_backlog |= self.unsent.is_strict;
     }
 
-    /// Stops the engine. The requests that the program has not taken are declined first.
-    pub(crate) fn stop(&mut self) {
+    /// Stops the engine with the call `stop`. The requests that the program has not taken are declined first.
+    pub(crate) fn stop(&mut self, stop: fn(&mut w::Engine, &mut Inbox)) {
         self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
         self.settle();
-        self.engine.stop(&mut self.inbox);
+        stop(&mut self.engine, &mut self.inbox);
         self.unblock_pools();
         self.note_change();
     }
@@ -244,6 +246,7 @@ impl State {
         Backlog {
             queued: queued.sum::<u64>() + self.unsent.len() as u64,
             pending: self.engine.delivery().pending.saturating_sub(hopeless.sum()),
+            has_subscribers: !subscribers.is_empty(),
         }
     }
 

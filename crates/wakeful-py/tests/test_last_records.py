@@ -1,0 +1,107 @@
+"""A script ends beside a receiver that is slow or frozen."""
+
+import textwrap
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+
+import pytest
+from kit import ANY, Make, ending, line, program, until
+
+import wakeful as w
+
+FORMS = {
+    "plain": "engine = w.Engine()\n{body}",
+    "with": "with w.Engine() as engine:\n{indented}",
+    "asyncio": "import asyncio\nasync def main():\n async with w.AsyncEngine() as engine:\n{indented}\n"
+    "asyncio.run(main())",
+}
+
+
+def script(form: str, body: str) -> str:
+    """Returns a program that runs `body` with an `engine`. Its `await`s apply only to the form that needs them."""
+    body = textwrap.dedent(body).strip()
+    if form != "asyncio":
+        body = body.replace("await ", "").replace("asyncio.to_thread(input)", "input()")
+    return FORMS[form].format(body=body, indented=textwrap.indent(body, "  "))
+
+
+def publisher(form: str, numbered: bool) -> str:
+    """Returns a program that prints its endpoint, publishes 900 records when it has read a line, and ends."""
+    body = f"""
+        print(engine.bind_publisher("feed", "{ANY}", numbered={numbered}))
+        # The engine accepts subscribers meanwhile.
+        await asyncio.to_thread(input)
+        for _ in range(900):
+            engine.publish("feed", "front", bytes(32_768))
+    """
+    return script(form, body)
+
+
+def handle_until_lost(engine: w.Engine, seconds: Callable[[int], float]) -> int:
+    """Spends on each record the time that `seconds` gives for its number. Returns the number of records."""
+    handled = 0
+    for event in engine:
+        if isinstance(event, w.Lost | w.PublisherLost):
+            break
+        if isinstance(event, w.Message | w.Published):
+            handled += 1
+            time.sleep(seconds(handled))
+    return handled
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_900_published_records_arrive(make: Make, form: str) -> None:
+    reader = make()
+    with program(publisher(form, numbered=False)) as process:
+        reader.subscribe("feed", line(process))
+        until(reader, w.PublisherReady)
+        print(file=process.stdin, flush=True)
+        assert (handle_until_lost(reader, lambda _: 0.002), ending(process)) == (900, (0, ""))
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_12_photos_reach_a_slow_handler(make: Make, form: str) -> None:
+    body = """
+        engine.connect("photos", sys.argv[1])
+        for _ in range(12):
+            await engine.send("photos", bytes(3_000_000))
+    """
+    server = make()
+    with program(script(form, body), server.serve("photos", ANY)) as process:
+        assert (handle_until_lost(server, lambda _: 0.25), ending(process)) == (12, (0, ""))
+
+
+def test_a_subscriber_that_reads_in_steps_gets_everything(make: Make) -> None:
+    # The first pause is longer than a close waits for a confirmation. At the second, only the kernels hold records.
+    pauses, reader = {1: 7, 780: 3}, make(inbox_records_max=8)
+    with program(publisher("with", numbered=True)) as process:
+        reader.subscribe("feed", line(process), numbered=True, backpressure=True)
+        until(reader, w.PublisherReady)
+        print(file=process.stdin, flush=True)
+        assert (handle_until_lost(reader, lambda handled: pauses.get(handled, 0)), ending(process)) == (900, (0, ""))
+
+
+def test_a_close_gives_up_a_frozen_subscriber_although_beacons_go_on(make: Make) -> None:
+    subscriber = """
+        import signal
+        engine = w.Engine()
+        engine.subscribe("feed", sys.argv[1], numbered=True)
+        next(event for event in engine if isinstance(event, w.PublisherReady))
+        print("ready")
+        signal.raise_signal(signal.SIGSTOP)
+    """
+    # Each form waits for long, so they run side by side.
+    with ExitStack() as stack:
+        publishers = []
+        for form in FORMS:
+            process = stack.enter_context(program(publisher(form, numbered=True)))
+            publishers.append(process)
+            at, healthy = line(process), make(thread=True)
+            healthy.subscribe("feed", at, numbered=True, filters="other")
+            until(healthy, w.PublisherReady)
+            assert line(stack.enter_context(program(subscriber, at))) == "ready"
+            print(file=process.stdin, flush=True)
+        for process in publishers:
+            status, log = ending(process)
+            assert status == 0 and "the engine has closed, and published records were dropped" in log
