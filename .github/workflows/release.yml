@@ -1,4 +1,4 @@
-# Builds and checks the packages of a tag such as v0.1.5, and keeps them as an artifact of the run. It publishes nothing.
+# Builds and checks the packages of a tag such as v0.2.0, and keeps them as an artifact of the run. It publishes nothing.
 name: Release
 
 on:
