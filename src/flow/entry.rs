@@ -2,7 +2,7 @@
 //!
 //! An entry is either a batch of records or one unbatched record. It is sent as one frame if possible. Otherwise a
 //! batch is split between two records, and an unbatched record is sent in fragments, between which probes can pass.
-//! Nothing is split for a peer without credit.
+//! Nothing is batched or split for a peer without credit.
 //!
 //! An entry must never wait for more credit than the receiver is obliged to grant, or both ends would wait for ever.
 //! For example, with a window of 64 KiB of which 20 KiB are available, a record of 30 KiB waits for the next grant. A
@@ -17,13 +17,16 @@ use smallvec::SmallVec;
 use super::control::Control;
 use super::credit::Credit;
 use crate::clock::ClockTime;
-use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
+use crate::wire::batch::{self, FIRST_AT};
 use crate::wire::calls::millis;
 use crate::wire::credit::{self, FRAGMENT_HEAD, FRAME_CHARGE, WINDOW_MIN};
 use crate::wire::{Correlation, Record};
 
 /// The unit of a request's time left on the wire. A shorter wait in the queue is not worth an update.
 const TIME_UNIT: Duration = Duration::from_millis(1);
+/// How many small records, and how many of their bytes, a queue takes for each frame of its capacity. Less refuses
+/// shorter bursts. More takes more memory for each slow peer.
+const SMALL_PER_FRAME: (u32, u32) = (32, 8 << 10);
 
 /// Tells a queue how much time its requests have left.
 pub(crate) trait RequestClock {
@@ -104,13 +107,10 @@ pub(super) struct Entry {
 }
 
 impl Load {
-    /// Returns the capacity for the small records of `batches` full batches without credit, and for `large` records.
-    pub(super) fn of_batches(batches: usize, large: u32) -> Self {
-        Self {
-            small: batches as u32 * SENT_RECORDS_MAX,
-            small_bytes: (batches * SENT_BYTES_MAX) as u32,
-            large,
-        }
+    /// Returns the capacity for the small records of `frames` frames, and for `large` records.
+    pub(super) fn of_frames(frames: u32, large: u32) -> Self {
+        let (records, bytes) = SMALL_PER_FRAME;
+        Self { small: frames * records, small_bytes: frames * bytes, large }
     }
 
     #[inline]

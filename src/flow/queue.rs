@@ -1,8 +1,8 @@
 //! The send queue of one connection: everything that the engine has accepted and the transport has not taken.
 //!
 //! *Payload* (messages, requests and replies) is sent in the order in which it was accepted. Each frame needs credit
-//! from the peer, if flow control is agreed, and a *slot*: room in the transport's own queue. Consecutive records are
-//! coalesced into batches, so that they share a frame. `entry.rs` cuts what does not fit the credit.
+//! from the peer, if flow control is agreed, and a *slot*: room in the transport's own queue. Under credit, consecutive
+//! records are coalesced into batches, so that they share a frame. `entry.rs` cuts what does not fit the credit.
 //!
 //! Control records need no credit, and overtake payload that has to wait. One that has found the socket full gets the
 //! next slot. Otherwise a busy sender would starve its own probes, and lose a healthy connection.
@@ -24,19 +24,18 @@ use super::headroom::{FillLimit, Headroom};
 use crate::clock::ClockTime;
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
-use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
+use crate::wire::batch::{self, FIRST_AT};
 use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 
-/// The largest batched size of a small record. Without credit, only small records are batched, because two larger ones
-/// would not fit [`SENT_BYTES_MAX`]. A lower value makes more records compete with uploads for room.
+/// The largest batched size of a small record. A lower value makes more records compete with uploads for room.
 pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;
-/// The base capacity for small records, in batches of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`]: 32 full batches and
-/// an open one, or about 1,000 records. Less refuses shorter bursts. More takes more memory for each slow peer.
-const BATCHES_MAX: usize = 33;
-/// The largest batch for a peer with credit. Smaller batches need more writes. Larger ones need larger buffers, and
-/// keep the first record of a burst waiting longer.
+/// The base capacity for small records, in [frames](Load::of_frames): about 1,000 records, however small
+/// `queue_frames_max` is.
+const BASE_FRAMES: u32 = 33;
+/// The largest batch to send. Smaller batches need more writes. Larger ones need larger buffers, and keep the first
+/// record of a burst waiting longer.
 const BATCH_BYTES_MAX: usize = 120 << 10;
-/// The largest record that joins a batch under credit. Such a record is never fragmented, so it must fit half of the
+/// The largest record that joins a batch. Such a record is never fragmented, so it must fit half of the
 /// smallest window, or it could wait for credit for ever. With a lower value, more records need a write of their own.
 const BATCHABLE_BYTES_MAX: usize = 24 << 10;
 const _: () = assert!(BATCHABLE_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
@@ -64,11 +63,11 @@ pub(crate) struct SendQueue {
     bytes: u64,
     /// No large record is accepted while `bytes` is at least this (`queue_bytes_max`).
     bytes_max: u64,
-    /// The largest batch to send; 0 if the peer takes none.
+    /// The largest batch to send; 0 without credit.
     batch_bytes_max: u32,
     /// Records below this batched size are batched.
     batchable_end: usize,
-    /// Records below this batched size are small. If the peer takes no batches, all records count as large.
+    /// Records below this batched size are small. Without credit, all records count as large.
     small_end: usize,
     frame_limits: FrameLimits,
     /// `None` unless both ends have agreed on flow control.
@@ -84,7 +83,7 @@ impl Default for SendQueue {
             controls: Controls::default(),
             entries: VecDeque::new(),
             load: Load::default(),
-            capacity: Load::of_batches(BATCHES_MAX, 1),
+            capacity: Load::of_frames(BASE_FRAMES, 1),
             bytes: 0,
             bytes_max: u64::MAX,
             batch_bytes_max: 0,
@@ -98,16 +97,9 @@ impl Default for SendQueue {
 }
 
 impl SendQueue {
-    /// Sets the largest batch of a peer without credit.
-    pub(crate) fn allow_batches(&mut self, bytes_max: u32) {
-        if self.credit.is_none() {
-            self.limit_batches(bytes_max.min(SENT_BYTES_MAX as u32));
-        }
-    }
-
     /// Adds capacity for `frames` frames, for a transport that has no queue of its own.
     pub(crate) fn widen(&mut self, frames: u16) {
-        self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), 1 + u32::from(frames));
+        self.capacity = Load::of_frames(BASE_FRAMES, 1 + u32::from(frames));
     }
 
     /// Turns flow control on. Records then wait here and not in the transport, so the queue also gets the capacity of
@@ -115,7 +107,7 @@ impl SendQueue {
     pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16) {
         self.credit = Some(Credit::new(terms.limit));
         self.limit_batches(terms.batch_bytes_max.min(BATCH_BYTES_MAX as u32));
-        self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), frames.into());
+        self.capacity = Load::of_frames(BASE_FRAMES + u32::from(frames), frames.into());
     }
 
     /// Enlarges a queue that carries replies. Call this after [`Self::use_credit`] and before [`Self::bound`].
@@ -131,11 +123,10 @@ impl SendQueue {
     }
 
     fn limit_batches(&mut self, bytes_max: u32) {
-        let batchable_max = if self.credit.is_some() { BATCHABLE_BYTES_MAX } else { SMALL_BYTES_MAX };
         // The smallest record that does not fit behind the header of a batch.
         let fitting_end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
         self.batch_bytes_max = bytes_max;
-        self.batchable_end = fitting_end.min(batchable_max + 1);
+        self.batchable_end = fitting_end.min(BATCHABLE_BYTES_MAX + 1);
         self.small_end = fitting_end.min(SMALL_BYTES_MAX + 1);
     }
 
@@ -246,12 +237,10 @@ impl SendQueue {
     /// Returns whether a record of this batched size fits the last batch.
     #[inline(always)]
     pub(crate) fn fits_last(&self, batched: usize) -> bool {
-        // Only a peer with credit takes any number of records in a batch.
         self.entries.back().is_some_and(|last| {
             last.is_batch
                 && self.is_batchable(batched)
                 && last.bytes.len() + batched <= self.batch_bytes_max as usize
-                && (self.credit.is_some() || last.records < SENT_RECORDS_MAX)
         })
     }
 
@@ -270,10 +259,7 @@ impl SendQueue {
         if self.load.large > self.capacity.large / divisor {
             return None;
         }
-        let records_of_batch = if self.credit.is_some() { u32::MAX } else { SENT_RECORDS_MAX };
-        let records = (self.capacity.small / divisor)
-            .checked_sub(self.load.small)?
-            .min(records_of_batch.checked_sub(last.records)?);
+        let records = (self.capacity.small / divisor).checked_sub(self.load.small)?;
         let bytes = u64::from((self.capacity.small_bytes / divisor).checked_sub(self.load.small_bytes)?)
             .min(self.bytes_max.checked_sub(self.bytes + 1)?)
             .min(u64::from(self.batch_bytes_max).checked_sub(last.bytes.len() as u64)?);
@@ -359,10 +345,8 @@ impl SendQueue {
             return false;
         };
         let Some(batched) = self.entries[at].withdraw(correlation) else { return false };
-        // The record keeps the class with which it was queued. An update of the peer may have changed `small_end`.
-        let was_small = self.entries[at].is_batch && batched <= SMALL_BYTES_MAX;
         let mut load = Load::default();
-        load.add(batched, if was_small { SizeClass::Small } else { SizeClass::Large });
+        load.add(batched, self.size_class(batched));
         self.entries[at].load.subtract(load);
         self.load.subtract(load);
         self.bytes -= batched as u64;

@@ -40,7 +40,7 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
     if !batch::is_batch(head) {
         return vec![(head.to_vec(), parts.iter().map(|part| part.to_vec()).collect())];
     }
-    batch::open(head, 256 << 10, u32::MAX).unwrap();
+    batch::open(head, 256 << 10).unwrap();
     let records = std::iter::successors(batch::cut(head, batch::FIRST_AT), |last| batch::cut(head, last.end));
     records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
 }
@@ -81,7 +81,6 @@ struct Link {
 impl Link {
     fn new(has_credit: bool) -> Self {
         let mut queue = SendQueue::default();
-        queue.allow_batches(16 << 10);
         if has_credit {
             queue.use_credit(Terms::own(WINDOW_MIN, 0), 128);
         }
@@ -170,7 +169,7 @@ impl Link {
             assert_eq!(self.window.receive(cost, &mut self.budget), Ok(()));
             self.is_grant_due |= self.window.consume(cost);
         } else {
-            assert!(frame.len() <= batch::SENT_RECORDS_MAX as usize);
+            assert_eq!(frame.len(), 1);
         }
         for (mut head, mut parts) in frame {
             if head == FRAGMENT_HEAD {
@@ -273,7 +272,7 @@ impl Link {
 
 #[test]
 fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
-    // The largest small record, batch without credit, batched record, window and batch, and the size of a fragment.
+    // The largest small record, batched record, window and batch, and the sizes of fragments.
     const SIZES: [usize; 12] =
         [0, 20, 20, 20, 300, 4 << 10, 8 << 10, 16 << 10, 24 << 10, 64 << 10, 120 << 10, 150_000];
     with_seeds(120, |dice, seed| {

@@ -77,8 +77,8 @@ impl<'a> Walk<'a> {
 
     /// Checks a frame that begins like a batch, and stands at its first record. Returns `None` unless it is valid.
     #[inline]
-    pub(crate) fn of_batch(frame: &'a [u8], bytes_max: usize, records_max: u32) -> Option<Self> {
-        let (first, left) = batch::open(frame, bytes_max, records_max).ok()?;
+    pub(crate) fn of_batch(frame: &'a [u8], bytes_max: usize) -> Option<Self> {
+        let (first, left) = batch::open(frame, bytes_max).ok()?;
         Some(Self {
             record: Received::batched(first),
             batch: frame,

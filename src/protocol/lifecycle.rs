@@ -21,7 +21,7 @@ mod admission;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use self::admission::{identify, note_batches, remember};
+pub(crate) use self::admission::{identify, remember};
 use super::transfer::egress;
 use crate::fanout::PublisherInfo;
 use crate::flow::{Control, TransportLost};

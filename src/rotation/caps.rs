@@ -3,12 +3,8 @@
 
 use std::time::Duration;
 
-use crate::wire::batch::BATCH_RECORDS_MAX;
-
 /// The most records that one rotation serves to one peer. Fixed by contract §4; no setting changes it.
 pub(crate) const COUNT_CAP: u16 = 64;
-// A peer without credit may batch as many records as one share serves.
-const _: () = assert!(BATCH_RECORDS_MAX as u16 == COUNT_CAP);
 
 /// The smallest allowed [`Caps::bytes`].
 pub(crate) const BYTES_MIN: u64 = 4 << 10;

@@ -5,40 +5,6 @@ use super::bytes::{DecodeError, Fault};
 use super::record::head_of;
 use super::record::{BODY_AT, PARTS_MAX, Record};
 
-/// Returns the largest batch that this node takes, in bytes. `record_bytes_max` is the topology's limit on
-/// records (0: no limit).
-pub(crate) const fn taken(record_bytes_max: u32) -> u32 {
-    if record_bytes_max == 0 || record_bytes_max > BATCH_BYTES_MAX {
-        BATCH_BYTES_MAX
-    } else {
-        record_bytes_max
-    }
-}
-
-/// Returns the admission extension that announces the largest batch that this node takes.
-pub(crate) fn announce(record_bytes_max: u32) -> (u8, Box<[u8]>) {
-    (BATCH_EXTENSION, Box::new(taken(record_bytes_max).to_be_bytes()))
-}
-
-/// The id of the admission extension that announces the largest batch that a node takes.
-pub(crate) const BATCH_EXTENSION: u8 = 1;
-/// The smallest size that an admission may announce, in bytes.
-pub const BATCH_BYTES_MIN: u32 = 1024;
-/// The largest batch that this node ever takes, in bytes.
-pub(crate) const BATCH_BYTES_MAX: u32 = 16 << 10;
-
-/// The most records of one batch. This is also the most records that a peer's share has in one turn (contract §4).
-/// So a held batch never has more records than one share. A larger batch could keep the peer's held records at
-/// their limit for longer, and the engine does not read a shared socket while one peer behind it is at that
-/// limit.
-pub const BATCH_RECORDS_MAX: u32 = 64;
-
-/// The most records and bytes of a batch that this node sends to a peer without credit. Larger batches would
-/// lengthen the queue to a slow peer, and probes wait behind that queue.
-pub(crate) const SENT_RECORDS_MAX: u32 = 32;
-pub(crate) const SENT_BYTES_MAX: usize = 8 << 10;
-const _: () = assert!(SENT_RECORDS_MAX <= BATCH_RECORDS_MAX && SENT_BYTES_MAX <= BATCH_BYTES_MAX as usize);
-
 /// The first bytes of a batch: the head of a record with the batch's own command.
 pub const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
 /// The bytes before each record: the length of its head, and the number of its parts. The length of each part
@@ -83,7 +49,7 @@ pub fn is_batch(frame: &[u8]) -> bool {
 
 /// Returns how many records a frame has. A malformed batch counts as one.
 pub(crate) fn records_in(head: &[u8]) -> u32 {
-    is_batch(head).then(|| open(head, usize::MAX, u32::MAX).ok()).flatten().map_or(1, |(_, records)| records)
+    is_batch(head).then(|| open(head, usize::MAX).ok()).flatten().map_or(1, |(_, records)| records)
 }
 
 /// Returns whether a head has the command of an application record.
@@ -95,10 +61,10 @@ pub(crate) fn is_application(head: &[u8]) -> bool {
 /// The position of the first record in a batch.
 pub const FIRST_AT: usize = BODY_AT;
 
-/// Checks every length of a batch, and that it holds 1 to `records_max` application records. Returns the first, and
+/// Checks every length of a batch, and that it holds one or more application records. Returns the first, and
 /// their number. The engine handles no record of a batch that fails this check.
 #[inline]
-pub fn open(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<(Batched<'_>, u32), DecodeError> {
+pub fn open(frame: &[u8], bytes_max: usize) -> Result<(Batched<'_>, u32), DecodeError> {
     if frame.len() > bytes_max {
         return Err(Fault::HeadTooLong { bytes: frame.len() }.at(0));
     }
@@ -106,17 +72,14 @@ pub fn open(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<(Batched
         return Err(Fault::Empty { what: "pack" }.at(FIRST_AT));
     }
     let first = checked(frame, FIRST_AT)?;
-    Ok((first, if first.end < frame.len() { count(frame, records_max)? } else { 1 }))
+    Ok((first, if first.end < frame.len() { count(frame)? } else { 1 }))
 }
 
-fn count(frame: &[u8], records_max: u32) -> Result<u32, DecodeError> {
+fn count(frame: &[u8]) -> Result<u32, DecodeError> {
     let (mut at, mut records) = (FIRST_AT, 0);
     while at < frame.len() {
         let length = checked(frame, at)?.end - at;
         let alike = count_alike(&frame[at..], length);
-        if alike as u64 > u64::from(records_max - records) {
-            return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(at));
-        }
         (at, records) = (at + alike * length, records + alike as u32);
     }
     Ok(records)
@@ -316,14 +279,6 @@ pub fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
     (head.len() == usize::from(u16::from_be_bytes([high, low]))).then_some((head, parts.into(), size))
 }
 
-/// Returns the largest batch that a node takes, as its admission announces it. Returns `None` if the admission
-/// announces no size, or one that is not valid.
-pub fn announced(extensions: impl Iterator<Item = (u8, impl AsRef<[u8]>)>) -> Option<u32> {
-    let (_, bytes) = extensions.into_iter().find(|(id, _)| *id == BATCH_EXTENSION)?;
-    let bytes_max = u32::from_be_bytes(bytes.as_ref().try_into().ok()?);
-    (bytes_max >= BATCH_BYTES_MIN).then_some(bytes_max)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -331,7 +286,7 @@ mod tests {
     use super::*;
 
     fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> {
-        open(frame, bytes_max, BATCH_RECORDS_MAX).map(|(_, records)| records)
+        open(frame, bytes_max).map(|(_, records)| records)
     }
     use crate::wire::Record;
 
@@ -383,16 +338,6 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_batch_is_as_large_as_the_largest_record_and_never_above_16_kib() {
-        for (record_bytes_max, batch_bytes_max) in
-            [(0, 16_384), (1_024, 1_024), (16_383, 16_383), (16_385, 16_384), (u32::MAX, 16_384)]
-        {
-            assert_eq!(taken(record_bytes_max), batch_bytes_max);
-            assert_eq!(announced([announce(record_bytes_max)].into_iter()), Some(batch_bytes_max));
-        }
-    }
-
-    #[test]
     fn only_a_frame_with_the_batches_own_command_is_a_batch() {
         let batch = batch_of(&[message(&[b"hi"])]);
         assert!(is_batch(&batch) && is_batch(&batch[..FIRST_AT]));
@@ -402,7 +347,7 @@ mod tests {
     #[test]
     fn invalid_batches_are_refused() {
         let batch = batch_of(&[message(&[b"hi"]), message(&[b"yo"])]);
-        let max = BATCH_BYTES_MAX as usize;
+        let max = usize::MAX;
         assert_eq!(check(&batch, batch.len()), Ok(2));
         assert!(check(&batch, batch.len() - 1).is_err(), "the pack is larger than announced");
         assert!(check(&batch[..FIRST_AT], max).is_err(), "the pack is empty");
@@ -417,12 +362,7 @@ mod tests {
                 "command {command} in a pack"
             );
         }
-        let many = |count: u32| check(&batch_of(&vec![message(&[b"hi"]); count as usize]), max);
-        assert_eq!(many(BATCH_RECORDS_MAX), Ok(64));
-        assert_eq!(
-            many(BATCH_RECORDS_MAX + 1).unwrap_err().fault,
-            Fault::Value { what: "records of a pack", value: 65 }
-        );
+        assert_eq!(check(&batch_of(&vec![message(&[b"hi"]); 1_000]), max), Ok(1_000));
         let short = (vec![0x5A, 0x4D, 1], vec![]);
         assert!(check(&batch_of(&[short]), max).is_err(), "the head has no command");
         let mut lying = batch_of(&[message(&[b"hi"])]);
@@ -437,16 +377,6 @@ mod tests {
         assert_eq!(each_length(&lengths).collect::<Vec<_>>(), [0x0001_0203, 7]);
         assert_eq!(split_length(&lengths), Some((0x0001_0203, &lengths[4..])));
         assert_eq!(split_length(&[]), None);
-    }
-
-    #[test]
-    fn an_announced_batch_size_has_four_bytes_and_is_at_least_1024() {
-        let said = |id: u8, bytes: &'static [u8]| announced([(0, &[][..]), (id, bytes)].into_iter());
-        assert_eq!(said(BATCH_EXTENSION, &[0, 0, 4, 0]), Some(1024));
-        for (id, bytes) in [(2, &[0, 0, 4, 0][..]), (1, &[0, 0, 3, 255]), (1, &[4, 0]), (1, &[0, 0, 0, 4, 0])]
-        {
-            assert_eq!(said(id, bytes), None);
-        }
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, and what a
 //! record costs.
 
-use super::batch::{self, BATCH_BYTES_MIN};
+use super::batch;
 use super::values::Command;
 
 pub(crate) use super::grant::Grant;
@@ -24,7 +24,9 @@ pub(crate) const FRAME_CHARGE: u64 = 512;
 pub(crate) const WINDOW_MIN: u32 = 64 << 10;
 /// How far a sender may exceed its limit after it has said that it closes.
 pub(crate) const CLOSING_ALLOWANCE: u64 = 64 << 20;
-/// The largest batch that this node takes from a peer with credit.
+/// The smallest limit on batches that an admission may announce.
+const BATCH_BYTES_MIN: u32 = 1024;
+/// The largest batch that this node takes.
 pub(crate) const BATCH_BYTES_MAX: u32 = 256 << 10;
 
 /// The content of the admission extension.
@@ -32,7 +34,7 @@ pub(crate) const BATCH_BYTES_MAX: u32 = 256 << 10;
 pub struct Terms {
     /// The first limit of the lane that the admission opens.
     pub(crate) limit: u32,
-    /// The largest batch that the node takes, with any number of records.
+    /// The largest batch that the node takes, in bytes.
     pub(crate) batch_bytes_max: u32,
 }
 
@@ -76,4 +78,28 @@ pub(crate) const fn cost_of_batched(bytes: u64, records: u32) -> u64 {
 /// Returns whether a record with this head costs credit: an application record, or a fragment of one.
 pub fn is_charged(head: &[u8]) -> bool {
     batch::is_application(head) || head == FRAGMENT_HEAD
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_batch_is_as_large_as_the_largest_record_and_never_above_256_kib() {
+        for (record_bytes_max, batch_bytes_max) in
+            [(0, 262_144), (1_024, 1_024), (262_143, 262_143), (262_145, 262_144), (u32::MAX, 262_144)]
+        {
+            assert_eq!(Terms::own(7, record_bytes_max), Terms { limit: 7, batch_bytes_max });
+        }
+    }
+
+    #[test]
+    fn terms_have_eight_bytes_and_allow_batches_of_at_least_1024() {
+        let said = |id: u8, bytes: &'static [u8]| Terms::announced([(0, &[][..]), (id, bytes)].into_iter());
+        assert_eq!(said(2, &[0, 0, 0, 7, 0, 0, 4, 0]), Some(Terms { limit: 7, batch_bytes_max: 1_024 }));
+        assert_eq!(said(1, &[0, 0, 0, 7, 0, 0, 4, 0]), None);
+        assert_eq!(said(2, &[0, 0, 0, 7, 0, 0, 3, 255]), None);
+        assert_eq!(said(2, &[0, 0, 4, 0]), None);
+        assert_eq!(said(2, &[0, 0, 0, 7, 0, 0, 4, 0, 0]), None);
+    }
 }

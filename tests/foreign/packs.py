@@ -8,7 +8,8 @@ import zmq
 from speak import ACK, CHANNEL, REJECT, REQUEST, SEND, admitted, dial, expect, head, step, text8
 
 PACK = 7
-TAKES = bytes([1]) + struct.pack(">II", 4, 16 << 10)
+# The extension for credit, with a first limit of 64 KiB and packs of up to 16 KiB. The script stays within the first limits.
+CREDIT = bytes([2]) + struct.pack(">III", 8, 64 << 10, 16 << 10)
 MESSAGE = head(SEND, text8(CHANNEL))
 
 
@@ -38,7 +39,7 @@ def unpacked(body):
 
 def ready(context, rid, generation):
     socket = dial(context)
-    socket.send(head(ACK, admitted(socket, rid, generation, TAKES)))
+    socket.send(head(ACK, admitted(socket, rid, generation, CREDIT)))
     return socket
 
 
@@ -50,8 +51,7 @@ BAD = [
     packed(head(SEND, text8(CHANNEL)), b"x").replace(b"\0\0\0\1", b"\xff\xff\xff\xff", 1),
     packed(pack(GOOD)),
     packed(head(5, struct.pack(">Q", 1))),
-    GOOD * 65,
-    packed(MESSAGE, b"x" * (16 << 10)),
+    packed(MESSAGE, b"x" * (256 << 10)),
 ]
 
 

@@ -9,7 +9,7 @@ import sys
 import zmq
 
 ENDPOINT, CHANNEL = sys.argv[1], sys.argv[2].encode()
-HELLO, ADMIT, REJECT, UPDATE, PROBE, ACK, SEND, REQUEST, REPLY = 1, 2, 3, 4, 5, 6, 18, 19, 20
+HELLO, ADMIT, REJECT, UPDATE, PROBE, ACK, GRANT, SEND, REQUEST, REPLY = 1, 2, 3, 4, 5, 6, 8, 18, 19, 20
 
 
 def head(command, body=b""):
@@ -41,14 +41,14 @@ def dial(context, keys=None, socket=None):
 
 
 def expect(socket, command):
-    """Returns the next record with this command. Skips probes."""
+    """Returns the next record with this command. Skips probes and grants."""
     while True:
         frames = socket.recv_multipart()
         magic, major, got, flags = frames[0][:2], frames[0][2], frames[0][3], frames[0][4]
         assert (magic, major, flags) == (b"ZM", 1, 0), frames
         if got == command:
             return frames[0][5:], frames[1:]
-        assert got == PROBE, (got, frames)
+        assert got in (PROBE, GRANT), (got, frames)
 
 
 def step(word):

@@ -65,7 +65,6 @@ fn admission(read: Admission<'_>) {
     {
         assert!(read.extensions().any(|each| each == (id, &bytes)));
     }
-    assert!(batch::announced(read.extensions()).is_none_or(|bytes| bytes >= batch::BATCH_BYTES_MIN));
     if let Some(terms) = Terms::announced(read.extensions()) {
         assert!(read.extensions().any(|(_, bytes)| bytes == terms.to_bytes()));
     }
@@ -76,7 +75,7 @@ fn admission(read: Admission<'_>) {
 }
 
 fn batched(frame: &[u8]) {
-    let Some((_, left)) = accepted(batch::open(frame, 4096, batch::BATCH_RECORDS_MAX)) else { return };
+    let Some((_, left)) = accepted(batch::open(frame, 4096)) else { return };
     let mut again = batch::BEGINNING.to_vec();
     for _ in 0..left {
         let one = batch::cut(frame, again.len()).unwrap();

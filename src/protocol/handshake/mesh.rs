@@ -159,7 +159,7 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
         Ok(application) => {
             if let Some(connection) = core.table.get_mut(index) {
                 connection.pair = hello.pair();
-                lifecycle::note_batches(connection, hello);
+                connection.set_peer_limit(hello.max_message());
             }
             credit::agree(core, index, hello);
             core.table.link_pair(application, index);
@@ -313,7 +313,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     remember_newer(core, application, admit);
     credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {
-        lifecycle::note_batches(connection, admit);
+        connection.set_peer_limit(admit.max_message());
         lifecycle::admit_completion(connection);
     }
     // The peer may have kept both of two mutual dials. If the host knows the other connection, end this one,

@@ -7,7 +7,7 @@ use crate::state::Core;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::PeerFacts;
-use crate::wire::{Admission, KeptAdmission, batch};
+use crate::wire::{Admission, KeptAdmission};
 
 /// Stores the peer's identity from its admission.
 pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
@@ -41,16 +41,9 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     credit::agree(core, index, admission);
 }
 
-/// Stores the largest record and batch that the peer accepts on a lane. A batch is one frame with several
-/// records.
-pub(crate) fn note_batches(connection: &mut Connection, admission: &Admission<'_>) {
-    connection.set_peer_limit(admission.max_message());
-    connection.queue.allow_batches(batch::announced(admission.extensions()).unwrap_or_default());
-}
-
 /// Stores the peer's newest admission.
 pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
-    note_batches(connection, admission);
+    connection.set_peer_limit(admission.max_message());
     let has_waited = connection.waits_for_peer();
     connection.admission = Some(KeptAdmission::new(admission));
     connection.peer_state = admission.state();

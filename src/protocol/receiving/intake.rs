@@ -246,13 +246,14 @@ fn offer(
     {
         core.liveness.heard(key, &core.watch.moment());
     }
-    let mut batch = open_batch(&core.topologies, connection, &records.inbound);
     // A fenced connection has given its window back, so nothing may be charged to it.
-    let has_credit = connection.has_credit() && !connection.is_fenced();
+    if !connection.has_credit() || connection.is_fenced() {
+        return offer_without_credit(core, socket, index, records, handler);
+    }
+    let mut batch = open_batch(&core.topologies, connection, &records.inbound);
     let walk = match &mut batch {
         Some(walk) => walk,
-        None if has_credit => batch.insert(Walk::of_one(records.inbound.content())),
-        None => return offer_without_credit(core, socket, index, records, handler),
+        None => batch.insert(Walk::of_one(records.inbound.content())),
     };
     let account = connection.account;
     let left = walk.rest();
@@ -267,12 +268,9 @@ fn offer(
     }
     // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its
     // part when it is handled.
-    if has_credit {
-        let cost = cost_of_batched(left.bytes, left.records);
-        if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
-        {
-            return drop_overrun(core, index, left, overrun);
-        }
+    let cost = cost_of_batched(left.bytes, left.records);
+    if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost) {
+        return drop_overrun(core, index, left, overrun);
     }
     let read_at = core.receiving_time();
     if let Some(offered) = handle_share(core, index, walk, handler) {
@@ -284,7 +282,8 @@ fn offer(
     }
 }
 
-/// Handles, holds or drops a frame that is no valid batch, from a fenced peer or one without credit.
+/// Handles, holds or drops a frame from a fenced peer or one without credit. A batch counts as one record, which fails
+/// to parse.
 #[inline(never)]
 fn offer_without_credit(
     core: &mut Core,
@@ -411,27 +410,23 @@ fn handle_share(
     }
 }
 
-/// Holds the unhandled records of the frame that was just offered. `read_at` is from before its first handler. A fenced peer's
-/// frames never get here.
+/// Holds the unhandled records of the frame that was just offered. `read_at` is from before its first handler. Only frames
+/// that were charged to a window get here.
 #[inline(never)]
 fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records, read_at: ClockTime) {
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
     let account = connection.account;
-    let has_credit = connection.has_credit();
     // A request must not time out while its reply is held, so the ledger notes how far time-outs have to wait.
     if awaits_replies && let Some(behind) = records_behind_last_reply(&core.requests, records.inbound.walk())
     {
         connection.ledger.last_reply = connection.ledger.read - behind;
     }
-    if has_credit {
-        // The time limit of a peer's request runs from its arrival, and not from when the handler gets it. Only a peer
-        // with credit sends such limits.
-        let Connection { calls, window, .. } = connection;
-        calls.deadlines.note_held(window.position() + window.held(), window.position(), read_at);
-    }
+    // The time limit of a peer's request runs from its arrival, and not from when the handler gets it.
+    let Connection { calls, window, .. } = connection;
+    calls.deadlines.note_held(window.position() + window.held(), window.position(), read_at);
     let load = load_of(records.inbound.left());
-    if has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool()) {
+    if records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool()) {
         hold_copies(core, account, &offered, records, load.records);
     } else {
         drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
@@ -477,7 +472,7 @@ fn records_behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<
     }
 }
 
-/// Returns a cursor over the records of a frame, if it is a valid batch within the limits that this engine has
+/// Returns a cursor over the records of a frame, if it is a valid batch within the size that this engine has
 /// announced. Any other batch is then treated as one record, which fails to parse.
 #[inline]
 fn open_batch<'a>(
@@ -490,12 +485,7 @@ fn open_batch<'a>(
         return None;
     }
     let bytes_max = topologies.get(connection.topology).bytes_max;
-    let (bytes_max, records_max) = if connection.has_credit() {
-        (Terms::own(0, bytes_max).batch_bytes_max, u32::MAX)
-    } else {
-        (batch::taken(bytes_max), batch::BATCH_RECORDS_MAX)
-    };
-    Walk::of_batch(frame, bytes_max as usize, records_max)
+    Walk::of_batch(frame, Terms::own(0, bytes_max).batch_bytes_max as usize)
 }
 
 /// Returns whether this is a well-formed application record. `batch::is_application` checks only the command byte.

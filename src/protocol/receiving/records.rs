@@ -495,10 +495,10 @@ fn apply_update(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>)
     let Some(connection) = core.table.get_mut(index) else { return };
     let before = connection.peer_state;
     lifecycle::remember(connection, admission);
-    // The size of the peer's batches applies to both lanes of a pair.
+    // The peer's limit on records applies to both lanes of a pair.
     let partner = connection.partner;
     if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
-        lifecycle::note_batches(completion, admission);
+        completion.set_peer_limit(admission.max_message());
     }
     if admission.state() == HostState::Stopped {
         peer_ended(core, index, LostReason::Orderly, Failure::Unreachable);

@@ -21,7 +21,7 @@ use crate::wire::credit::{
     CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, SMALL_FRAMES_EXTENSION, Terms,
     WATCHED_LANE_EXTENSION, WINDOW_MIN,
 };
-use crate::wire::{Admission, Lane, RejectReason, batch, limit};
+use crate::wire::{Admission, Lane, RejectReason, limit};
 
 /// The limits on a completion lane (the lane for a mesh's replies) whose receiver uses libzmq, and so sees only whole
 /// frames. Each frame must arrive before the lane's deadline, even at 16 KB/s, or a healthy pair is lost. An uncut
@@ -37,7 +37,7 @@ const _: () = assert!(STRICT_FRAMES.whole_bytes <= SMALL_FRAMES.whole_bytes);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
 pub(crate) fn extensions(config: &Config, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
-    let mut extensions = vec![batch::announce(bytes_max)];
+    let mut extensions = Vec::new();
     if config.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));

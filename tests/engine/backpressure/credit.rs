@@ -89,7 +89,7 @@ fn a_connection_made_during_a_pause_gets_no_credit_but_takes_a_whole_burst() {
         let (mut receiver, at) = way.receiver();
         receiver.engine.set_pressure(Pressure::Paused);
         let mut ends = ready([receiver, way.unbounded_sender(&[at])]);
-        // Without credit, libzmq's 128 frames and 33 packs take this many.
+        // The send queue takes 128 large records, and 32 small ones for each of 128 + 33 frames.
         ends[1].fill(u64::MAX, 100_000);
         assert_eq!(ends[1].sent, 128);
         ends[1].fill(u64::MAX, 232);

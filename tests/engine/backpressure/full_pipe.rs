@@ -68,6 +68,8 @@ impl Flood {
         let watchdog = Watchdog::new();
         while self.handled < enough {
             self.read();
+            // libzmq takes only 128 records at a time, so one fill in each step would let the pipe run empty.
+            self.fill();
             watchdog.check("no record: the pipe is empty");
         }
         let _ = self.client.turn();

@@ -10,7 +10,7 @@ use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
 use wakeful_testkit::{
-    Config, Node, arrive, channel, clock, ms, pair, pair_with, rid, s, seeded, settle, spend, transport,
+    Config, Node, arrive, channel, clock, ms, pair, rid, s, seeded, settle, spend, transport, until_ready,
     wait_until,
 };
 
@@ -69,7 +69,9 @@ fn a_late_turn_takes_the_replies_that_have_arrived_before_any_time_out() {
 fn so_it_does_with_hundreds_of_replies_if_its_queue_holds_twice_as_many() {
     // Without flow control, no window holds them back.
     let builder = transport::builder(Config { queue_frames_max: 1_200, ..seeded() }).flow_control(false);
-    let (mut server, mut client) = pair_with(Node::of(builder.build().unwrap()));
+    let (mut server, at) = Node::server_with(Config { queue_frames_max: 1_200, ..seeded() }, "server");
+    let mut client = Node::of(builder.build().unwrap()).dialling("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
     let asked: Vec<_> = (0..6).flat_map(|_| ask(&mut client, Target::Channel(&channel()))).collect();
     settle(&mut [&mut client, &mut server]);
     let expected = answer(&mut server, &asked);

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use wakeful::{Balancing, Endpoint};
 use wakeful_testkit::mesh::kinds;
-use wakeful_testkit::raw::{CHANNEL_REQUEST, REJECT, Raw, channel_send, head, pack};
+use wakeful_testkit::raw::{CHANNEL_REQUEST, PACK, REJECT, Raw, channel_send, head, pack};
 use wakeful_testkit::{CHANNEL, Node, ms, s, until_lost};
 
 use super::{Kind, Policy, await_tokens, peer};
 
-const PACK: u8 = 7;
 const CANCEL: u8 = 12;
 const TIMED_REQUEST: u8 = 52;
 const CREDIT: &[u8] = &[2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0];

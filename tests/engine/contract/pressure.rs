@@ -1,14 +1,12 @@
 //! Contract §9, pressure: a pause of the host changes no readiness and no deadline, and a new socket has the present
 //! pressure from its first record. Contract §10 lists these clauses under "Failure isolation".
 
-use std::iter::repeat_n;
-
 use wakeful::{Client, Event, HostState, LostReason, Outbox, OwnedEvent, Pressure, Server, Subscriber};
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::{
-    self, ACK, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, head, host, node_send,
-    pack, probe, reply,
+    self, ACK, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, credit, head, host,
+    node_send, pack, probe, reply,
 };
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
 use wakeful_testkit::{
@@ -75,14 +73,8 @@ fn a_new_dialled_lane_has_the_hosts_present_pressure() {
     }
 }
 
-/// Builds a pack of records with these heads.
-fn packed(heads: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
-    let parts: &[&[u8]] = &[b"x"];
-    pack(&heads.map(|head| (head, parts)).collect::<Vec<_>>())
-}
-
 /// A new socket of a running host is not paused. So records that the engine has held reach the host in later
-/// turns. Here the engine holds records of the second pack, because a connection's share of a turn is 64
+/// turns. Here the engine holds the end of a pack, because a connection's share of a turn is 64
 /// records. This holds for a server, a client, and a mesh node that listens or dials.
 /// (Failure isolation 1; contract §9)
 #[test]
@@ -92,29 +84,37 @@ fn a_new_lane_of_a_running_host_is_not_paused() {
         let came = node.events().iter().filter(|event| is_for_the_host(event)).count();
         assert_eq!(came, 100, "{what}");
     };
-    let (mut raw, mut node) = Raw::ready_server("raw");
-    for _ in 0..100 {
-        node.engine.request(&channel(), &[b"?"], s(60)).unwrap();
-    }
-    let asked: Vec<u64> = (0..100).map(|_| raw.wait(&mut node, raw::CHANNEL_REQUEST).number()).collect();
-    for half in asked.chunks(50) {
-        raw.send(&packed(half.iter().map(|number| reply(*number, 0))), &[]);
-    }
+    let packed = |head: Vec<u8>| pack(&vec![(head, &[&b"x"[..]][..]); 100]);
+    // The extension for calls lets a server send messages.
+    let extensions = [credit(1_024), vec![3, 0, 0, 0, 0]].concat();
+
+    let mut raw = Raw::server("raw");
+    raw.admission.extensions.clone_from(&extensions);
+    let mut node = Node::client("client", &raw.endpoint);
+    raw.hello(&mut node);
+    raw.admit(&mut node);
+    raw.send(&packed(channel_send(CHANNEL)), &[]);
     all_come(node, "a client's lane");
-    let (raw, node) = Raw::ready_client("raw");
-    for _ in 0..2 {
-        raw.send(&packed(repeat_n(channel_send(CHANNEL), 50)), &[]);
-    }
+
+    let (mut node, at) = Node::server("server");
+    let mut raw = Raw::client("raw", &at);
+    raw.admission.extensions.clone_from(&extensions);
+    raw.greet(&mut node);
+    raw.send(&packed(channel_send(CHANNEL)), &[]);
     all_come(node, "a server's lane");
-    let (raw, node) = RawNode::ready_dialler("raw");
-    for _ in 0..2 {
-        raw.send(APPLICATION, &packed(repeat_n(node_send(), 50)), &[]);
-    }
+
+    let (mut node, at) = Node::listens(host("node"));
+    let mut raw = RawNode::dialling("raw", &at);
+    raw.admission.extensions.clone_from(&extensions);
+    raw.open(&mut node);
+    raw.send(APPLICATION, &packed(node_send()), &[]);
     all_come(node, "a listening node");
-    let (raw, node) = RawNode::ready_listener("raw");
-    for _ in 0..2 {
-        raw.send(APPLICATION, &packed(repeat_n(node_send(), 50)), &[]);
-    }
+
+    let mut raw = RawNode::listening("raw");
+    raw.admission.extensions = extensions;
+    let (mut node, _) = Node::join(wakeful::MeshNode::new(mesh(), rid("node")).peer(raw.at()));
+    raw.admit(&mut node);
+    raw.send(APPLICATION, &packed(node_send()), &[]);
     all_come(node, "a node that dials");
 }
 

@@ -74,7 +74,7 @@ fn python_packs_are_read_and_bad_packs_end_only_their_own_connection() {
         scene.server.inbox.events.iter().filter_map(parts).collect()
     };
     assert_eq!(said(&scene, "snake"), [vec![b"one".to_vec()], vec![vec![], b"two".to_vec()]]);
-    for _ in 0..8 {
+    for _ in 0..7 {
         snake.may_go_on();
         comes_to(&snake, &mut scene, "refused");
         assert_eq!(loss_of(&scene.server, "bad"), Some(LostReason::Protocol));

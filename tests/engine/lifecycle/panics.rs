@@ -56,7 +56,8 @@ fn handle_up_to(node: &mut Node, last: u8, fails: impl Fn(u8) -> bool) {
 fn send_all(client: &mut Node) {
     let mut outbox = client.engine.outbox();
     for number in 1..=COUNT {
-        outbox.send(&channel(), &[&[number]]).unwrap();
+        // Without flow control, each message takes a slot of its own.
+        wait_until("room", || outbox.send(&channel(), &[&[number]]).inspect_err(|_| outbox.flush()).is_ok());
     }
     drop(outbox);
     client.flush();

@@ -116,7 +116,7 @@ fn deferred_calls_are_spread_over_the_servers_like_any_others() {
 }
 
 #[test]
-fn a_peer_without_packs_gets_each_call_at_once() {
+fn a_peer_without_credit_gets_each_call_at_once() {
     let mut raw = Raw::server("server");
     let mut client = deferring().dialling("client", &raw.endpoint);
     raw.hello(&mut client);

@@ -2,27 +2,49 @@
 //! records. No record of a malformed pack is delivered.
 
 use wakeful::{Client, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
+use wakeful_testkit::mesh::kinds;
 use wakeful_testkit::raw::{
-    self, ACK, APPLICATION, COMPLETION, REPLY, Raw, RawNode, channel_request, channel_send, head,
+    self, ACK, APPLICATION, COMPLETION, PACK, Raw, RawNode, channel_request, channel_send, credit, head,
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
     self, CHANNEL, Config, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, token_in,
-    until,
+    until, until_lost,
 };
 
-use super::{Record, TAKEN, heard, numbered, numbers, pack};
+use super::{
+    Record, TAKEN, be, client_of, dialling_node, heard, join, listening_node, numbered, numbers, pack,
+    server_of_raw, unpack,
+};
 
-/// Returns the events up to the answer to the peer's own probe.
+/// Returns the events of all that the peer has sent.
 fn hear(raw: &mut Raw, node: &mut Node) -> Vec<OwnedEvent> {
     raw.sync(node);
+    settle(&mut [node]);
     node.events()
+}
+
+/// Waits for packs with `count` requests or replies in all, and returns their heads.
+fn heads(raw: &mut Raw, node: &mut Node, count: usize) -> Vec<Vec<u8>> {
+    let mut heads = Vec::new();
+    while heads.len() < count {
+        heads.extend(unpack(&raw.wait(node, PACK).frames[0]).into_iter().map(|(head, _)| head));
+    }
+    heads
+}
+
+fn correlation(head: &[u8]) -> u64 {
+    be(&head[5..13]) as u64
+}
+
+/// Waits for `count` packed replies, and returns the correlation and the outcome of each.
+fn answers(raw: &mut Raw, node: &mut Node, count: usize) -> Vec<(u64, u8)> {
+    heads(raw, node, count).iter().map(|head| (correlation(head), head[13])).collect()
 }
 
 #[test]
 fn the_records_of_a_pack_arrive_in_order_with_all_their_parts() {
-    let (mut raw, mut node) = Raw::ready_client("raw");
-    node.events();
+    let (mut raw, mut node) = server_of_raw();
     raw.send(&channel_send(CHANNEL), &[b"before"]);
     raw.send(
         &pack(&[
@@ -39,21 +61,16 @@ fn the_records_of_a_pack_arrive_in_order_with_all_their_parts() {
     assert_eq!(heard(&events), ["before", "one", "? two||parts", "", "last", "after"]);
     let mut events: Vec<((), OwnedEvent)> = events.into_iter().map(|event| ((), event)).collect();
     node.engine.reply(token_in(&mut events).unwrap(), &[b"answer"]).unwrap();
-    let mut answers: Vec<(u64, u8)> = Vec::new();
-    while answers.len() < 2 {
-        let answer = raw.wait(&mut node, REPLY);
-        answers.push((answer.number(), answer.frames[0][13]));
-    }
-    assert_eq!(answers, [(8, 1), (7, 0)], "`NotFound`, and then the reply");
+    assert_eq!(answers(&mut raw, &mut node, 2), [(8, 1), (7, 0)], "`NotFound`, and then the reply");
 }
 
 #[test]
 fn a_client_accepts_replies_in_a_pack() {
-    let (mut raw, mut node) = Raw::ready_server("raw");
+    let (mut raw, mut node) = client_of(credit(TAKEN));
     for _ in 0..3 {
         node.engine.request(&channel(), &[b"?"], s(60)).unwrap();
     }
-    let asked: Vec<u64> = (0..3).map(|_| raw.wait(&mut node, raw::CHANNEL_REQUEST).number()).collect();
+    let asked: Vec<u64> = heads(&mut raw, &mut node, 3).iter().map(|head| correlation(head)).collect();
     node.events();
     raw.send(
         &pack(&[
@@ -71,9 +88,9 @@ fn a_client_accepts_replies_in_a_pack() {
 
 #[test]
 fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
-    for (mut raw, mut node) in [RawNode::ready_dialler("raw"), RawNode::ready_listener("raw")] {
+    for (mut raw, mut node) in [dialling_node(), listening_node()] {
         node.engine.request((&wakeful_testkit::mesh::mesh(), &rid("raw")), &[b"?"], s(60)).unwrap();
-        let asked = raw.wait(&mut node, APPLICATION, raw::NODE_REQUEST).number();
+        let asked = correlation(&heads(raw.lane(APPLICATION), &mut node, 1)[0]);
         node.events();
         raw.send(APPLICATION, &pack(&[(node_send(), &[b"one"]), (node_request(5), &[b"two"])]), &[]);
         raw.sync(&mut node);
@@ -94,8 +111,7 @@ fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
 #[test]
 fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
     let (mut node, at) = Node::server("server");
-    let raw = Raw::join("raw", &at, &mut node);
-    node.events();
+    let raw = join("raw", &at, &mut node);
     raw.send(&numbered(0, 20), &[]);
     raw.send(&numbered(20, 64), &[]);
     raw.send(&numbered(84, 64), &[]);
@@ -123,10 +139,7 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
 /// A dialled socket has only one connection. Its hold contains nothing but the rest of a pack.
 #[test]
 fn a_dialled_peers_share_can_end_within_a_pack_too() {
-    let mut raw = RawNode::listening("raw");
-    let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
-    raw.admit(&mut node);
-    node.events();
+    let (mut raw, mut node) = listening_node();
     let texts: Vec<String> = numbers(0..100);
     let parts: Vec<[&[u8]; 1]> = texts.iter().map(|text| [text.as_bytes()]).collect();
     let records: Vec<Record<'_>> = parts.iter().map(|parts| (node_send(), &parts[..])).collect();
@@ -157,10 +170,10 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
 #[test]
 fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
     let (mut node, at) = Node::server("server");
-    let loud = Raw::join("loud", &at, &mut node);
-    let quiet = Raw::join("quiet", &at, &mut node);
-    node.events();
-    for first in 0..32 {
+    let loud = join("loud", &at, &mut node);
+    let quiet = join("quiet", &at, &mut node);
+    // These packs fit the first window.
+    for first in 0..16 {
         loud.send(&numbered(first * 64, 64), &[]);
     }
     for number in 0..10 {
@@ -168,7 +181,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
     }
     arrive();
     let (mut of_loud, mut of_quiet, mut turns) = (Vec::new(), 0, 0);
-    while of_loud.len() < 2_048 {
+    while of_loud.len() < 1_024 {
         let _ = node.turn();
         let came = heard(&node.events());
         let quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
@@ -181,7 +194,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
         turns += usize::from(!of_loud.is_empty());
         assert!(turns < 200);
     }
-    assert_eq!((of_loud, of_quiet), (numbers(0..2_048), 10));
+    assert_eq!((of_loud, of_quiet), (numbers(0..1_024), 10));
 }
 
 /// One pack uses up its peer's share of the turn. The turn still reads everything that another peer behind
@@ -189,9 +202,8 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
 #[test]
 fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
     let (mut node, at) = Node::server("server");
-    let loud = Raw::join("loud", &at, &mut node);
-    let quiet = Raw::join("quiet", &at, &mut node);
-    node.events();
+    let loud = join("loud", &at, &mut node);
+    let quiet = join("quiet", &at, &mut node);
     loud.send(&numbered(0, 64), &[]);
     loud.send(&numbered(64, 10), &[]);
     for number in 0..10 {
@@ -201,9 +213,7 @@ fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
     let report = node.turn();
     let came = heard(&node.events());
     let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
-    // The direct transport need not read past the loud peer to reach the quiet one.
-    let held = if node.is_direct() { 0 } else { 10 };
-    assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, held));
+    assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, 10));
 }
 
 // ---- Malformed packs ----
@@ -228,21 +238,16 @@ fn a_malformed_pack_ends_its_connection_and_none_of_its_records_is_delivered() {
         ("255 parts that are missing", lying(7, 255)),
         ("a pack in a pack", of((pack(std::slice::from_ref(&good)), &[]))),
         ("a head without a command", of((vec![0x5A, 0x4D], &[]))),
-        ("65 records", pack(&vec![good.clone(); 65])),
-        (
-            "a pack above the announced size",
-            pack(&vec![(channel_send(CHANNEL), &[&[7; TAKEN / 60][..]][..]); 64]),
-        ),
+        ("a pack above the announced size", pack(&vec![(channel_send(CHANNEL), &[&[7; 4_000][..]][..]); 70])),
         ("flags", lying(4, 1)),
     ];
     for command in [raw::HELLO, raw::UPDATE, raw::PROBE, ACK, 8, 15] {
         wrong.push(("a record that may not be packed", of((head(command, &1_u64.to_be_bytes()), &[]))));
     }
     let (mut node, at) = Node::server("server");
-    let mut neighbour = Raw::join("neighbour", &at, &mut node);
+    let mut neighbour = join("neighbour", &at, &mut node);
     for (what, frame) in wrong {
-        let raw = Raw::join("raw", &at, &mut node);
-        node.events();
+        let raw = join("raw", &at, &mut node);
         raw.send(&frame, &[]);
         until(&mut [&mut node], what, |nodes| {
             let is_end = |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { .. });
@@ -255,16 +260,30 @@ fn a_malformed_pack_ends_its_connection_and_none_of_its_records_is_delivered() {
         neighbour.sync(&mut node);
     }
     // A pack has exactly one frame.
-    let raw = Raw::join("raw", &at, &mut node);
+    let raw = join("raw", &at, &mut node);
     raw.send(&whole, &[b"a part"]);
     until(&mut [&mut node], "the connection ends", |nodes| nodes[0].ready_peers() == 1);
     // The engine decodes the body of a packed record only when it handles that record. So an invalid body
     // ends the connection as it would outside a pack. The records before it have been delivered.
-    let raw = Raw::join("raw", &at, &mut node);
-    node.events();
+    let raw = join("raw", &at, &mut node);
     raw.send(&of((channel_send(""), &[b"no channel"])), &[]);
     until(&mut [&mut node], "the connection ends", |nodes| nodes[0].ready_peers() == 1);
     assert_eq!(heard(&node.events()), ["good"]);
+}
+
+/// The id 1 is reserved, so offering it changes nothing.
+#[test]
+fn a_pack_without_credit_ends_its_connection_and_none_of_its_records_is_delivered() {
+    for extensions in [vec![], vec![1, 0, 0, 0, 4, 0, 0, 64, 0]] {
+        let (mut node, at) = Node::server("server");
+        let mut raw = Raw::client("raw", &at);
+        raw.admission.extensions = extensions;
+        raw.greet(&mut node);
+        node.events();
+        raw.send(&numbered(0, 3), &[]);
+        until_lost(&mut [&mut node]);
+        assert_eq!(kinds(&node.events()), ["protocol"]);
+    }
 }
 
 #[test]
@@ -295,7 +314,7 @@ impl Host for Bouncer {
 
 #[test]
 fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
-    let (raw, mut node) = Raw::ready_client("raw");
+    let (raw, mut node) = server_of_raw();
     raw.send(&numbered(0, 60), &[]);
     let mut host = Bouncer(Vec::new());
     let watchdog = Watchdog::new();
@@ -311,21 +330,17 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
     drop(raw);
 }
 
-/// A paused host gets no record of a pack. When it runs again, it gets all of them in order (contract §9). The
-/// bound of a pause counts records, not packs.
+/// A paused host gets no record of a pack. When it runs again, it gets all of them in order (contract §9).
 #[test]
 fn a_pause_holds_packs_back_and_counts_their_records() {
-    let config = Config { pause_records_max: 250, ..seeded() };
-    let (mut node, at) = Node::server_with(config, "server");
-    let raw = Raw::join("raw", &at, &mut node);
-    node.events();
+    let (raw, mut node) = server_of_raw();
     node.engine.set_pressure(Pressure::Paused);
     for first in 0..10 {
         raw.send(&numbered(first * 50, 50), &[]);
     }
     settle(&mut [&mut node]);
     let peer = node.engine.snapshot().connections[0].clone();
-    assert_eq!((heard(&node.events()), peer.held), (vec![], 250), "five packs reach a bound of 250 records");
+    assert_eq!((heard(&node.events()), peer.held), (vec![], 500));
     node.engine.set_pressure(Pressure::Running);
     let mut all = Vec::new();
     until(&mut [&mut node], "all records arrive", |nodes| {
@@ -337,22 +352,18 @@ fn a_pause_holds_packs_back_and_counts_their_records() {
 
 #[test]
 fn a_host_that_drains_declines_each_request_of_a_pack() {
-    let (mut raw, mut node) = Raw::ready_client("raw");
+    let (mut raw, mut node) = server_of_raw();
     node.engine.drain(None).unwrap();
     node.events();
     raw.send(&pack(&[(channel_request(1, CHANNEL), &[b"?"]), (channel_request(2, CHANNEL), &[b"?"])]), &[]);
-    for number in [1, 2] {
-        let answer = raw.wait(&mut node, REPLY);
-        assert_eq!((answer.number(), answer.frames[0][13]), (number, 9));
-    }
+    assert_eq!(answers(&mut raw, &mut node, 2), [(1, 9), (2, 9)]);
     assert_eq!((heard(&node.events()), node.engine.snapshot().counters.work_refused), (vec![], 2));
 }
 
 /// Packs that were sent before a transport loss are delivered before the host gets the loss.
 #[test]
 fn packs_received_before_a_transport_loss_are_delivered_whole() {
-    let (mut raw, mut node) = Raw::ready_client("raw");
-    node.events();
+    let (mut raw, mut node) = server_of_raw();
     for first in 0..3 {
         raw.send(&numbered(first * 50, 50), &[]);
     }
@@ -367,7 +378,7 @@ fn packs_received_before_a_transport_loss_are_delivered_whole() {
 fn each_record_of_the_packs_of_a_closed_connection_is_counted() {
     wakeful_testkit::transport::only_libzmq("the direct transport reads nothing from a closed connection");
     let (mut node, at) = Node::server_with(Config { share_bytes_max: 4 << 10, ..seeded() }, "server");
-    let raw = Raw::join("raw", &at, &mut node);
+    let raw = join("raw", &at, &mut node);
     for _ in 0..3 {
         raw.send(&pack(&vec![(channel_send(CHANNEL), &[&[0; 100][..]][..]); 50]), &[]);
     }
@@ -380,25 +391,15 @@ fn each_record_of_the_packs_of_a_closed_connection_is_counted() {
 
 // ---- The announcement ----
 
-/// Each admission announces the largest pack that its sender accepts: 16 KiB, or `message_bytes_max` if that
+/// Each admission announces the largest pack that its sender accepts: 256 KiB, or `message_bytes_max` if that
 /// is less.
 #[test]
 fn each_admission_announces_the_largest_pack() {
-    let said = |bytes: u32, under_credit: u32| {
-        [
-            &[1, 0, 0, 0, 4][..],
-            &bytes.to_be_bytes(),
-            &[2, 0, 0, 0, 8, 0, 1, 0, 0],
-            &under_credit.to_be_bytes(),
-            &[3, 0, 0, 0, 0],
-            &[5, 0, 0, 0, 0],
-        ]
-        .concat()
+    let said = |bytes: u32| {
+        [&[2, 0, 0, 0, 8, 0, 1, 0, 0][..], &bytes.to_be_bytes(), &[3, 0, 0, 0, 0], &[5, 0, 0, 0, 0]].concat()
     };
-    let unlimited = said(TAKEN as u32, 256 << 10);
-    for (limit, announced) in
-        [(0, unlimited.clone()), (8_000, said(8_000, 8_000)), (1 << 20, unlimited.clone())]
-    {
+    let unlimited = said(256 << 10);
+    for (limit, announced) in [(0, unlimited.clone()), (8_000, said(8_000)), (1 << 20, unlimited.clone())] {
         let mut raw = Raw::server("raw");
         let mut node = Node::new();
         let client =
@@ -445,9 +446,9 @@ impl Host for SlowToAdmit {
 fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
     let config = Config { receiving_time_max: ms(100), ..seeded() };
     let (mut node, at) = Node::server_with(config, "server");
-    let neighbour = Raw::join("neighbour", &at, &mut node);
-    node.events();
-    let raw = Raw::client("raw", &at);
+    let neighbour = join("neighbour", &at, &mut node);
+    let mut raw = Raw::client("raw", &at);
+    raw.admission.extensions = credit(TAKEN);
     raw.send(&head(raw::HELLO, &raw.admission.bytes()), &[]);
     raw.send(&raw::probe(1), &[]);
     raw.send(&numbered(0, 3), &[]);

@@ -1,80 +1,19 @@
 //! Packs as an engine sends them. Records that a host sends together leave together and in order. No record
-//! waits for later ones. A peer that does not announce packs gets none.
+//! waits for later ones. A peer without credit gets no packs.
 
-use wakeful::{
-    Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target, Unanswered,
-};
-use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
-use wakeful_testkit::proxy::Proxy;
+use wakeful::{Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target, Unanswered};
+use wakeful_testkit::mesh::{mesh, mesh_pair};
 use wakeful_testkit::raw::{
-    self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
+    self, ACK, APPLICATION, COMPLETION, PACK, PROBE, REPLY, Raw, Seen, UPDATE, credit, node_request,
 };
 use wakeful_testkit::{
     CHANNEL, Config, Node, Watchdog, any_path, arrive, channel, clock, fill_by, ms, processor_time, rid, s,
     seeded, settle, spend, transport, until, until_lost, until_ready,
 };
 
-use super::{heard, numbers, pack};
+use super::{TAKEN, be, client_of, dialling_node, heard, join, numbers, pack, unpack};
 
-const PACK: u8 = 7;
 const ASK: &[&[u8]] = &[b"?"];
-/// The most records that an engine puts into one pack.
-const PACKED_MAX: usize = 32;
-/// The most packs of one connection that wait for a slot, with the one that takes more records.
-const WAITING_MAX: usize = 33;
-
-/// Builds the extension in which a peer announces the largest pack that it accepts.
-fn takes(bytes: u32) -> Vec<u8> {
-    [&[1, 0, 0, 0, 4][..], &bytes.to_be_bytes()].concat()
-}
-
-/// Creates an engine's client that is ready at a raw server. That server accepts packs of up to `bytes`.
-fn client_of(bytes: u32) -> (Raw, Node) {
-    let mut raw = Raw::server("raw");
-    raw.admission.extensions = takes(bytes);
-    let mut node = Node::client("client", &raw.endpoint);
-    raw.hello(&mut node);
-    raw.admit(&mut node);
-    node.events();
-    raw.seen.clear();
-    (raw, node)
-}
-
-/// Creates a raw client that accepts packs and is ready at an engine's server.
-fn join(name: &str, at: &Endpoint, node: &mut Node) -> Raw {
-    let mut raw = Raw::client(name, at);
-    raw.admission.extensions = takes(16 << 10);
-    raw.greet(node);
-    node.events();
-    raw.seen.clear();
-    raw
-}
-
-fn be(bytes: &[u8]) -> usize {
-    bytes.iter().fold(0, |number, &byte| number << 8 | usize::from(byte))
-}
-
-/// Decodes a pack by hand: the head and the parts of each record.
-fn unpack(frame: &[u8]) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
-    assert_eq!(frame[..5], [0x5A, 0x4D, 1, PACK, 0]);
-    let mut left = &frame[5..];
-    let mut take = |count: usize| {
-        let (taken, rest) = left.split_at(count);
-        left = rest;
-        taken
-    };
-    let mut records = Vec::new();
-    let mut at = 5;
-    while at < frame.len() {
-        let (head, parts) = (be(take(2)), be(take(1)));
-        let lengths: Vec<usize> = (0..parts).map(|_| be(take(4))).collect();
-        let head = take(head).to_vec();
-        let parts: Vec<Vec<u8>> = lengths.iter().map(|length| take(*length).to_vec()).collect();
-        at += 3 + 4 * parts.len() + head.len() + parts.iter().map(Vec::len).sum::<usize>();
-        records.push((head, parts));
-    }
-    records
-}
 
 /// Lists the records of each received frame as text, in order. A pack has several records, a plain frame one.
 fn frames(seen: &[Seen]) -> Vec<Vec<String>> {
@@ -105,7 +44,7 @@ fn without_a_turn(raw: &mut Raw, count: usize) -> Vec<Vec<String>> {
 #[test]
 fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
     transport::without_deferred_flush("it is about an outbox that writes when it is dropped");
-    let (mut raw, mut node) = client_of(16 << 10);
+    let (mut raw, mut node) = client_of(credit(TAKEN));
     let mut outbox = node.engine.outbox();
     for number in numbers(0..10) {
         outbox.send(&channel(), &[number.as_bytes()]).unwrap();
@@ -123,7 +62,7 @@ fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
 #[test]
 fn a_single_record_leaves_with_its_call() {
     transport::without_deferred_flush("it is about a call that writes at once");
-    let (mut raw, mut node) = client_of(16 << 10);
+    let (mut raw, mut node) = client_of(credit(TAKEN));
     node.engine.send(&channel(), &[b"alone"]).unwrap();
     assert_eq!(without_a_turn(&mut raw, 1), [["alone"]]);
     node.engine.request(&channel(), &[b"asked"], s(60)).unwrap();
@@ -132,34 +71,36 @@ fn a_single_record_leaves_with_its_call() {
 
 #[test]
 fn a_pack_leaves_when_it_is_full() {
-    let (mut raw, mut node) = client_of(16 << 10);
+    // The head of a pack and 50 records of 21 bytes.
+    let (mut raw, mut node) = client_of(credit(5 + 50 * 21));
     let mut outbox = node.engine.outbox();
-    for number in numbers(0..PACKED_MAX + 1) {
+    for number in numbers(10..61) {
         outbox.send(&channel(), &[number.as_bytes()]).unwrap();
     }
-    assert_eq!(without_a_turn(&mut raw, 1), [numbers(0..PACKED_MAX)]);
+    assert_eq!(without_a_turn(&mut raw, 1), [numbers(10..60)]);
     drop(outbox);
     node.flush();
-    assert_eq!(without_a_turn(&mut raw, 1), [[PACKED_MAX.to_string()]]);
+    assert_eq!(without_a_turn(&mut raw, 1), [["60"]]);
 }
 
 #[test]
 fn no_pack_is_larger_than_its_peer_accepts() {
     for bytes in [1_024, 1_500, 16 << 10, 1 << 20] {
-        let (mut raw, mut node) = client_of(bytes);
+        let (mut raw, mut node) = client_of(credit(bytes));
         let mut outbox = node.engine.outbox();
-        for _ in 0..40 {
+        for _ in 0..400 {
             outbox.send(&channel(), &[&[7; 300]]).unwrap();
         }
         drop(outbox);
         node.flush();
         let watchdog = Watchdog::new();
         let mut came = 0;
-        while came < 40 {
+        while came < 400 {
+            let _ = node.turn();
             raw.poll();
-            for seen in raw.seen.drain(..) {
+            for seen in raw.taken(PACK) {
                 let frame = &seen.frames[0];
-                assert!(frame.len() <= (bytes as usize).min(8 << 10), "{} of {bytes}", frame.len());
+                assert!(frame.len() <= (bytes as usize).min(120 << 10), "{} of {bytes}", frame.len());
                 came += unpack(frame).len();
             }
             assert!(watchdog.has_time(), "{came}");
@@ -171,18 +112,18 @@ fn no_pack_is_larger_than_its_peer_accepts() {
 /// fit into the peer's packs.
 #[test]
 fn a_large_record_leaves_unpacked_and_in_order() {
-    let (mut raw, mut node) = client_of(16 << 10);
-    let large = [7; 4_096];
+    let (mut raw, mut node) = client_of(credit(1 << 20));
+    let large = [7; 24 << 10];
     let mut outbox = node.engine.outbox();
     for part in [&b"one"[..], b"two", &large, b"three"] {
         outbox.send(&channel(), &[part]).unwrap();
     }
     drop(outbox);
     node.flush();
-    let large = format!("plain {}", "\u{7}".repeat(4_096));
+    let large = format!("plain {}", "\u{7}".repeat(24 << 10));
     assert_eq!(without_a_turn(&mut raw, 3), [vec!["one", "two"], vec![&large], vec!["three"]]);
 
-    let (mut raw, mut node) = client_of(1_024);
+    let (mut raw, mut node) = client_of(credit(1_024));
     node.engine.send(&channel(), &[&[7; 1_024]]).unwrap();
     node.flush();
     assert_eq!(without_a_turn(&mut raw, 1)[0][0], format!("plain {}", "\u{7}".repeat(1_024)));
@@ -193,15 +134,14 @@ fn replies_of_one_share_leave_together() {
     let (mut node, at) = Node::server("server");
     node.inbox.echo = true;
     let mut raw = join("raw", &at, &mut node);
-    let heads: Vec<Vec<u8>> =
-        (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
+    let heads: Vec<Vec<u8>> = (0..32).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
     let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
     raw.send(&pack(&records), &[]);
     arrive();
     let _ = node.turn();
     let replies = raw.wait(&mut node, PACK);
     let numbers: Vec<usize> = unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
-    assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
+    assert_eq!(numbers, (1..=32).collect::<Vec<_>>());
 }
 
 /// The engine itself declines the requests to a draining host. If each refusal had its own frame, the
@@ -225,13 +165,8 @@ fn refusals_of_one_share_leave_together() {
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
     transport::without_deferred_flush("two separate calls must make two frames");
-    let (mut node, bound) = Node::join(listening("node"));
-    let at = application(&bound.unwrap());
+    let (mut raw, mut node) = dialling_node();
     node.inbox.echo = true;
-    let mut raw = RawNode::dialling("raw", &at);
-    raw.admission.extensions = takes(16 << 10);
-    raw.open(&mut node);
-    node.events();
     raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
     arrive();
     let _ = node.turn();
@@ -293,7 +228,7 @@ fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
 /// Records that the engine accepted before a control record leave before it.
 #[test]
 fn a_control_record_leaves_after_the_open_pack() {
-    let (mut raw, mut node) = client_of(16 << 10);
+    let (mut raw, mut node) = client_of(credit(TAKEN));
     let mut outbox = node.engine.outbox();
     outbox.send(&channel(), &[b"one"]).unwrap();
     outbox.drain(None).unwrap();
@@ -316,29 +251,19 @@ fn a_reply_sent_before_a_close_in_the_same_outbox_arrives() {
     outbox.reply(token, &[b"!"]).unwrap();
     assert!(outbox.close(peer.connection()));
     drop(outbox);
-    let seen = raw.wait_for(&mut node, "the reply", |seen| seen.command() != PROBE);
+    let seen = raw.wait(&mut node, PACK);
     assert_eq!(frames(&[seen]), [["!"]]);
 }
 
 // ---- Which peers get packs ----
 
-/// A foreign node that does not know packs exchanges plain records in both directions.
+/// Only valid terms of credit bring packs. The id 1 is reserved.
 #[test]
-fn a_peer_without_a_valid_announcement_of_packs_gets_plain_records() {
-    for extensions in [
-        vec![],
-        takes(1_023),
-        takes(0),
-        vec![1, 0, 0, 0, 2, 64, 0],
-        vec![1, 0, 0, 0, 5, 0, 0, 64, 0, 0],
-        vec![2, 0, 0, 0, 4, 0, 0, 64, 0],
-    ] {
-        let mut raw = Raw::server("raw");
-        raw.admission.extensions = extensions.clone();
-        let mut node = Node::client("client", &raw.endpoint);
-        raw.hello(&mut node);
-        raw.admit(&mut node);
-        raw.seen.clear();
+fn a_peer_without_credit_gets_plain_records() {
+    for extensions in
+        [vec![], credit(1_023), credit(0), vec![1, 0, 0, 0, 4, 0, 0, 64, 0], vec![2, 0, 0, 0, 4, 0, 0, 64, 0]]
+    {
+        let (mut raw, mut node) = client_of(extensions.clone());
         let mut outbox = node.engine.outbox();
         outbox.send(&channel(), &[b"one"]).unwrap();
         outbox.send(&channel(), &[b"two"]).unwrap();
@@ -347,50 +272,25 @@ fn a_peer_without_a_valid_announcement_of_packs_gets_plain_records() {
     }
 }
 
-/// An update can change the announcement of packs. The change applies from then on.
+/// The hello and the admit decide, and no update changes that.
 #[test]
-fn a_peer_that_withdraws_its_announcement_gets_plain_records() {
+fn a_peer_that_leaves_credit_out_of_an_update_still_gets_packs() {
     let (mut node, at) = Node::server("server");
     node.inbox.echo = true;
     let mut raw = join("raw", &at, &mut node);
-    raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
-    raw.wait(&mut node, PACK);
     raw.admission.extensions.clear();
     raw.update(raw::SERVING);
-    raw.send(&raw::channel_request(2, CHANNEL), &[b"?"]);
-    assert_eq!(raw.wait(&mut node, REPLY).number(), 2);
-}
-
-/// The announcement of a node applies to both of its lanes. The replies go out on the completion lane.
-#[test]
-fn a_node_that_changes_its_announcement_gets_its_replies_accordingly() {
-    let (mut node, bound) = Node::join(listening("node"));
-    node.inbox.echo = true;
-    let mut raw = RawNode::dialling("raw", &application(&bound.unwrap()));
-    raw.admission.extensions = takes(16 << 10);
-    raw.open(&mut node);
-    for (number, extensions, command) in [(1, vec![], REPLY), (2, takes(16 << 10), PACK)] {
-        raw.admission.extensions = extensions;
-        raw.update(raw::SERVING);
-        // This reply has no request. When the engine has counted it, the engine has read the update, too.
-        raw.send(COMPLETION, &raw::reply(number, 0), &[]);
-        until(&mut [&mut node], "the update", |nodes| {
-            nodes[0].engine.snapshot().counters.late_replies == number
-        });
-        raw.send(APPLICATION, &node_request(number), &[b"?"]);
-        let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
-        let reply = raw.wait_for(&mut node, COMPLETION, "the reply", is_reply);
-        assert_eq!(reply.command(), command, "after update {number}");
-    }
+    raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
+    assert_eq!(frames(&[raw.wait(&mut node, PACK)]), [["?"]]);
 }
 
 // ---- A full pipe ----
 
-/// The size of a record that never joins a pack.
+/// The size of a record of which a few fill a pipe.
 const LARGE: usize = 5_000;
 
-/// Creates a client whose pipe to a server is full, because the server is not turned. Each record is a number
-/// with at least `digits` digits. Returns the server, the client and the number of accepted records.
+/// Creates a client without credit whose pipe to a server is full, because the server is not turned. Each record is a
+/// number with at least `digits` digits. Returns the server, the client and the number of accepted records.
 fn full(digits: usize) -> (Node, Node, usize) {
     let mut server = Node::new();
     let at = server.serve(wakeful::Server::new(channel(), rid("server"), any_path()));
@@ -421,8 +321,8 @@ fn fill(node: &mut Node, to: Target<'_>, digits: usize) -> usize {
     })
 }
 
-/// The last accepted pack found no slot. It leaves in order as soon as a slot is free, although the host
-/// calls nothing but turns. `tests/engine/wakeups/readiness.rs` shows that the waiting pack makes these turns due.
+/// The last accepted record found no slot. It leaves in order as soon as a slot is free, although the host
+/// calls nothing but turns. `tests/engine/wakeups/readiness.rs` shows that the waiting record makes these turns due.
 #[test]
 fn all_accepted_records_arrive_in_order_from_a_full_pipe() {
     let (mut server, mut client, sent) = full(1);
@@ -445,15 +345,13 @@ fn a_thousand_single_sends_find_room_without_a_turn() {
 }
 
 #[test]
-fn requests_that_never_left_a_full_pipe_end_once_as_lost() {
-    let (server, mut client, _) = full(1);
-    let mut begun = Vec::new();
-    // The waiting pack has room for a few more requests. After that the engine accepts none.
+fn requests_that_never_left_their_packs_end_once_as_lost() {
+    let (server, mut client) = wakeful_testkit::pair();
     let mut outbox = client.engine.outbox();
-    while let Ok(request) = outbox.request(&channel(), &[b"?"], s(600)) {
-        begun.push(request);
-    }
+    let begun: Vec<_> = (0..2_000).map(|_| outbox.request(&channel(), &[b"?"], s(600)).unwrap()).collect();
     drop(outbox);
+    client.flush();
+    assert!(client.engine.snapshot().connections[0].flow.queued > 0, "some requests wait for credit");
     drop(server);
     until_lost(&mut [&mut client]);
     settle(&mut [&mut client]);
@@ -468,7 +366,7 @@ fn requests_that_never_left_a_full_pipe_end_once_as_lost() {
     assert_eq!(ended, begun.into_iter().map(|request| (request, Unanswered::RouteLost)).collect::<Vec<_>>());
 }
 
-/// `stop` waits 200 ms for packs that found no slot. Unread input must not turn this wait into a busy loop.
+/// `stop` waits 200 ms for packs that have not left. Unread input must not turn this wait into a busy loop.
 #[test]
 fn a_stop_that_waits_for_packs_sleeps_even_with_unread_input() {
     for _ in 0..10 {
@@ -487,26 +385,23 @@ fn a_stop_that_waits_for_packs_sleeps_even_with_unread_input() {
     panic!("a stop never waited for the pack");
 }
 
-/// A draining host stops only when all accepted records have left. Small records wait in a pack. If the
-/// records are large, the host's `draining` update waits behind them.
+/// A draining host stops only when all accepted records have left. Its `draining` update waits behind them.
 #[test]
 fn a_drain_waits_for_the_records_that_found_no_slot() {
-    for digits in [1, LARGE] {
-        let (mut server, mut client, sent) = full(digits);
-        client.engine.drain(client.now + s(10)).unwrap();
-        for _ in 0..20 {
-            let _ = client.pass(ms(100));
-        }
-        let stopped =
-            |events: &[OwnedEvent]| events.iter().any(|event| matches!(event, OwnedEvent::Stopped { .. }));
-        assert!(!stopped(&client.inbox.events), "a record has not left yet");
-        let (came, reason) = heard_until_lost(&mut [&mut server, &mut client]);
-        // A server without credit confirms by the reject that it repeats after a second.
-        let _ = server.pass(s(2));
-        until(&mut [&mut server, &mut client], "the stop", |nodes| stopped(&nodes[1].inbox.events));
-        assert!(came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent), "all records, in order");
-        assert_eq!(reason, LostReason::Orderly);
+    let (mut server, mut client, sent) = full(LARGE);
+    client.engine.drain(client.now + s(10)).unwrap();
+    for _ in 0..20 {
+        let _ = client.pass(ms(100));
     }
+    let stopped =
+        |events: &[OwnedEvent]| events.iter().any(|event| matches!(event, OwnedEvent::Stopped { .. }));
+    assert!(!stopped(&client.inbox.events), "a record has not left yet");
+    let (came, reason) = heard_until_lost(&mut [&mut server, &mut client]);
+    // A server without credit confirms by the reject that it repeats after a second.
+    let _ = server.pass(s(2));
+    until(&mut [&mut server, &mut client], "the stop", |nodes| stopped(&nodes[1].inbox.events));
+    assert!(came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent), "all records, in order");
+    assert_eq!(reason, LostReason::Orderly);
 }
 
 /// The host's `preparing` update waits for a slot. Slots come free before the engine's next turn.
@@ -532,26 +427,22 @@ fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
     }
 }
 
-/// Packs wait for a slot. The peer reads, and slots come free, but the engine does not turn before the end.
+/// A record waits for a slot. The peer reads, and slots come free, but the engine does not turn before the end.
 #[test]
-#[ignore = "computes long"]
-fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
+fn a_waiting_record_leaves_before_the_end_of_its_connection_is_announced() {
     transport::only_libzmq("slots come free between turns only there");
     let check = |what, (mut receiver, mut sender, sent): (Node, Node, usize), end: &dyn Fn(&mut Node)| {
-        let waiting = WAITING_MAX * PACKED_MAX;
         let mut came = Vec::new();
-        until(&mut [&mut receiver], "all but the waiting packs", |nodes| {
+        until(&mut [&mut receiver], "all but the waiting record", |nodes| {
             came.append(&mut heard(&nodes[0].events()));
-            came.len() + waiting >= sent
+            came.len() + 1 >= sent
         });
         end(&mut sender);
         came.append(&mut heard_until_lost(&mut [&mut receiver]).0);
         let is_all = came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent);
         assert!(is_all, "{what}: {} of {sent} records", came.len());
     };
-    // Longer records fill the pipe sooner. A full pack still has 32 of them.
-    let digits = 200;
-    check("unregister", full(digits), &|client| {
+    check("unregister", full(LARGE), &|client| {
         client.engine.unregister(&Registration::Client(channel())).unwrap();
         if transport::is_strict() {
             let _ = client.turn();
@@ -563,13 +454,13 @@ fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
         let _ = node.turn();
     };
     let (a, mut b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
-    let sent = fill(&mut b, Target::Node(&mesh(), &rid("a")), digits);
+    let sent = fill(&mut b, Target::Node(&mesh(), &rid("a")), LARGE);
     check("close by the node that was dialled", (a, b, sent), &close);
     let (mut a, b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
-    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
+    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), LARGE);
     check("close by the node that has dialled", (b, a, sent), &close);
     let (mut a, b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
-    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
+    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), LARGE);
     check("removal from the list of endpoints", (b, a, sent), &|node| {
         node.engine.set_node_endpoints(&mesh(), 0, &[]).unwrap();
         let _ = node.pass(s(20));
@@ -586,29 +477,4 @@ fn heard_until_lost(nodes: &mut [&mut Node]) -> (Vec<String>, LostReason) {
     });
     let Some(OwnedEvent::Lost { reason, .. }) = events.last() else { unreachable!() };
     (heard(&events), *reason)
-}
-
-/// The request was queued as a small record. Without packs, a new one of its size would count as large.
-#[test]
-fn a_queued_request_can_be_cancelled_after_its_peer_has_stopped_taking_packs() {
-    let mut raw = Raw::server("raw");
-    raw.admission.extensions = takes(16 << 10);
-    let proxy = Proxy::to(&raw.endpoint);
-    let mut node = Node::client("client", &proxy.endpoint);
-    raw.hello(&mut node);
-    raw.admit(&mut node);
-    proxy.throttle();
-    let mut last = None;
-    fill_by(|| {
-        let _ = node.turn();
-        std::iter::from_fn(|| node.engine.request(&channel(), &[&[7; 4_000]], s(60)).ok())
-            .inspect(|request| last = Some(*request))
-            .count()
-    });
-    raw.admission.extensions.clear();
-    raw.update(raw::DRAINING);
-    until(&mut [&mut node], "the update", |nodes| {
-        nodes[0].events().iter().any(|event| matches!(event, OwnedEvent::StateChanged { .. }))
-    });
-    assert!(node.engine.cancel(last.unwrap()));
 }

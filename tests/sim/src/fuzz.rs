@@ -106,10 +106,10 @@ fn admission(kind: [u8; 3], generation: u64, pair: u64, endpoints: [&str; 2]) ->
     } else {
         body.extend([0, 0]);
     }
-    // The extension that announces packs of up to 8 KiB. Every second run of a fuzzer offers credit, too.
+    // Every second run of a fuzzer offers credit, with packs of up to 8 KiB.
     let credit: &[u8] =
         if generation.is_multiple_of(2) { &[2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 0, 32, 0] } else { &[] };
-    body.extend([0, 0, 0, 9 + credit.len() as u8, 1, 0, 0, 0, 4, 0, 0, 32, 0]);
+    body.extend([0, 0, 0, credit.len() as u8]);
     body.extend(credit);
     body
 }

@@ -1,5 +1,5 @@
 //! Guests: clients without an engine. They connect to a server, write the bytes of `docs/WIRE.md` themselves,
-//! and do not announce packs. So the server sends them each record on its own. The honest guest answers each
+//! and offer no extension. So the server sends them each record on its own. The honest guest answers each
 //! probe, and sends numbered messages and requests. The liar answers each probe with a wrong id, so the
 //! server must judge it.
 

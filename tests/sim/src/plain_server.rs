@@ -1,4 +1,4 @@
-//! A server without an engine, which does not announce packs. It answers each probe and each request. It
+//! A server without an engine, which offers no extension. It answers each probe and each request. It
 //! checks that the records of an engine arrive here as they do at an engine.
 
 use std::collections::BTreeMap;

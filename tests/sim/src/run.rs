@@ -188,10 +188,9 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
         budget.call = budget.call.min((time / FUZZED_CALLS).max(100));
     }
     for node in 0..nodes.len() {
-        match (theme, below(3)) {
-            (Theme::Mixed, 0) => tap::with(|tap| tap.make_plain(node)),
-            (Theme::Mixed, 1) => {}
-            _ => tap::with(|tap| tap.offer_credit(node)),
+        let lacks_credit = below(3) < 2 && matches!(theme, Theme::Mixed);
+        if !lacks_credit {
+            tap::with(|tap| tap.offer_credit(node));
         }
     }
     let quiet = if nodes[0].is_numbered || one_in(2) { QUIET } else { 0 };

@@ -8,6 +8,7 @@ pub const REJECT: u8 = 3;
 pub const UPDATE: u8 = 4;
 pub const PROBE: u8 = 5;
 pub const ACK: u8 = 6;
+pub const PACK: u8 = 7;
 pub const NODE_SEND: u8 = 16;
 pub const NODE_REQUEST: u8 = 17;
 pub const CHANNEL_SEND: u8 = 18;
@@ -53,6 +54,11 @@ pub fn node_request(correlation: u64) -> Vec<u8> {
 
 pub fn reply(correlation: u64, outcome: u8) -> Vec<u8> {
     head(REPLY, &[&correlation.to_be_bytes()[..], &[outcome]].concat())
+}
+
+/// Builds the extension for credit, with a first limit of 4 GiB, so that a test need send no grant.
+pub fn credit(pack_bytes_max: u32) -> Vec<u8> {
+    [&[2, 0, 0, 0, 8][..], &u32::MAX.to_be_bytes(), &pack_bytes_max.to_be_bytes()].concat()
 }
 
 fn text8(text: &str) -> Vec<u8> {
@@ -239,7 +245,7 @@ pub type Record<'a> = (Vec<u8>, &'a [&'a [u8]]);
 
 /// Builds a pack by hand.
 pub fn pack(records: &[Record<'_>]) -> Vec<u8> {
-    let mut pack = head(7, &[]);
+    let mut pack = head(PACK, &[]);
     for (head, parts) in records {
         pack.extend((head.len() as u16).to_be_bytes());
         pack.push(parts.len() as u8);

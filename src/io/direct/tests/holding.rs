@@ -31,8 +31,7 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     let Ok(Decoded::Message(message)) = Decoder::default().next(&bytes, u32::MAX) else { panic!() };
     into.begin_framed().share(&buffer, at, message, pool);
     pool.give_back_read(buffer);
-    let rest =
-        into.as_batch().and_then(|frame| Walk::of_batch(frame, usize::MAX, u32::MAX)).map(|walk| walk.rest());
+    let rest = into.as_batch().and_then(|frame| Walk::of_batch(frame, usize::MAX)).map(|walk| walk.rest());
     assert_eq!(rest.map(|rest| into.keep(rest)).is_some(), batched > 0);
     records
 }

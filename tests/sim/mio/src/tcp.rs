@@ -228,10 +228,8 @@ impl Network {
             this.wants_room |= taken < slice.len();
         }
         let taken = this.output.len() - before;
-        for at in
-            tapped.map(|end| tap::with(|tap| tap.wrote(end, slices, taken, self.now))).unwrap_or_default()
-        {
-            this.output[before + at] = tap::Tap::HIDDEN;
+        if let Some(end) = tapped {
+            tap::with(|tap| tap.wrote(end, slices, taken, self.now));
         }
         self.schedule(end, 0);
         taken

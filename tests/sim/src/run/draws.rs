@@ -39,7 +39,7 @@ pub fn between(least: u64, most: u64) -> u64 {
 pub(super) enum Theme {
     /// Any faults.
     Plain,
-    /// Some nodes have no credit, and some of these take no packs.
+    /// Some nodes have no credit.
     Mixed,
     /// Handlers are so slow that a backlog lasts longer than a deadline.
     SlowHandlers,

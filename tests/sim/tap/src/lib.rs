@@ -4,12 +4,10 @@
 //! * `evidence` follows what the processes learn of each other.
 //! * `departures` follows their payload.
 //! * `slots` checks that payload leaves a slot to a waiting ACK.
-//! * `plain` hides the packs of some processes.
 //! * `stream` finds the records in the bytes of a connection.
 
 mod departures;
 mod evidence;
-mod plain;
 mod record;
 mod slots;
 mod stream;
@@ -63,8 +61,6 @@ pub struct Tap {
     numbers_read: BTreeMap<(Process, Process, usize), u64>,
     /// The watched time at which each end of a completion lane last read a record, by the same keys.
     completions_read: BTreeMap<(Process, Process, usize), u64>,
-    /// The processes that do not announce packs.
-    plain: BTreeSet<Process>,
     /// The processes that offer credit.
     credited: BTreeSet<Process>,
     /// The ends that owe an ACK, and whether it has found no slot.
@@ -93,7 +89,6 @@ impl Tap {
 
     /// Notes that a transport has accepted a record, at the time `now`.
     pub fn sent(&mut self, end: End, record: &[impl AsRef<[u8]>], now: u64) {
-        self.check_plain(end, record[0].as_ref());
         self.check_slot(end, record[0].as_ref());
         self.note_probe(end, record);
         self.departures.note(end, record, now);

@@ -4,7 +4,6 @@ use crate::{ENGINES_MAX, Process};
 
 pub(crate) const HELLO: u8 = 1;
 pub(crate) const ADMIT: u8 = 2;
-pub(crate) const UPDATE: u8 = 4;
 pub(crate) const PROBE: u8 = 5;
 pub(crate) const ACK: u8 = 6;
 pub(crate) const PACK: u8 = 7;

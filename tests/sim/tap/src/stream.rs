@@ -28,18 +28,16 @@ pub(crate) struct Stream {
     is_admitted: bool,
     /// Whether its reader has reported the end of the connection, and only discards its input.
     is_discarded: bool,
-    /// The offsets of the bytes to hide.
-    hidden: VecDeque<usize>,
     /// The unread records, each with the offset of its end.
     records: VecDeque<(usize, Gist)>,
 }
 
 impl Tap {
-    /// Notes a write of which the socket takes `taken` bytes. Returns which of them must become [`Self::HIDDEN`].
-    pub fn wrote(&mut self, end: End, slices: &[IoSlice<'_>], taken: usize, now: u64) -> Vec<usize> {
+    /// Notes a write of which the socket takes `taken` bytes.
+    pub fn wrote(&mut self, end: End, slices: &[IoSlice<'_>], taken: usize, now: u64) {
         let mut stream = self.streams.remove(&end.number).unwrap_or_default();
         stream.between = (end.own, end.peer);
-        let (before, mut known) = (stream.taken, stream.parsed + stream.unparsed.len() - stream.taken);
+        let mut known = stream.parsed + stream.unparsed.len() - stream.taken;
         let mut wanted = if stream.is_published { taken.saturating_sub(known) } else { usize::MAX };
         for slice in slices {
             let new = slice.get(known..).unwrap_or_default();
@@ -51,10 +49,7 @@ impl Tap {
         if taken < slices.iter().map(|slice| slice.len()).sum() {
             self.refused(end);
         }
-        let due = stream.hidden.partition_point(|at| *at < stream.taken);
-        let hidden = stream.hidden.drain(..due).map(|at| at - before).collect();
         self.streams.insert(end.number, stream);
-        hidden
     }
 
     fn parse(&mut self, end: End, stream: &mut Stream, now: u64) {
@@ -79,7 +74,6 @@ impl Tap {
                 stream.is_admitted = true;
                 self.streams.entry(end.number ^ 1).or_default().is_admitted = true;
             }
-            stream.hidden.extend(self.hidden_at(end.own, record[0]).map(|at| until - record[0].len() + at));
             stream.records.push_back((until, Gist::of(end.own, &record, stream.is_published)));
             self.sent(end, &record, now);
         }

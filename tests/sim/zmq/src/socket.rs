@@ -394,8 +394,7 @@ impl World {
 
     /// Queues a complete record on the connections that it goes to.
     fn put(&mut self, number: u32, mut record: Record) {
-        let SocketState { kind, process, .. } = *self.socket(number);
-        crate::tapping::hide_packs(process, &mut record);
+        let SocketState { kind, .. } = *self.socket(number);
         match kind {
             SocketType::ROUTER => {
                 let name = record.remove(0);

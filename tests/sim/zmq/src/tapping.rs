@@ -1,6 +1,6 @@
 //! Shows the records of all connections to the tap.
 
-use tap::{End, Evidence, Gist, Tap};
+use tap::{End, Evidence, Gist};
 
 use crate::SocketType;
 use crate::world::{LinkIx, Record, World};
@@ -50,14 +50,5 @@ impl World {
                 ))
             })
             .collect()
-    }
-}
-
-/// Hides the announcement of packs in a record of a plain process.
-pub(crate) fn hide_packs(from: tap::Process, record: &mut Record) {
-    for frame in record {
-        if let Some(at) = tap::with(|tap| tap.hidden_at(from, frame)) {
-            frame[at] = Tap::HIDDEN;
-        }
     }
 }
