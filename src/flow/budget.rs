@@ -24,16 +24,6 @@ const OWN_TO_AVAILABLE_MAX: u64 = 4;
 /// throttle an engine with just a few peers. More would leave more input ahead of the probes.
 const KEPT_WHEN_BEHIND: u64 = 4 << 20;
 
-/// Whether the sender of a window gives unused credit back when it is asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CreditKind {
-    /// The sender has the reclaim extension.
-    Returnable,
-    /// An idle sender keeps its credit until the connection ends. So that idle senders cannot tie up the whole budget,
-    /// these windows together grow into at most half of it.
-    Permanent,
-}
-
 /// The window budget of one engine, in bytes.
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -41,20 +31,13 @@ pub(crate) struct Budget {
     /// What no window has reserved. A change announces the task that reclaims credit, whose due time depends on
     /// [`Budget::is_low`].
     free: Tracked<u64>,
-    /// The sum of the reservations with [`CreditKind::Permanent`].
-    permanent: u64,
     /// Whether a strict turn budget has left input unread for too long. The caller sets this before each grant.
     pub(crate) is_reading_behind: bool,
 }
 
 impl Budget {
     pub(crate) fn new(bytes: u64, pending_set: &PendingSet) -> Self {
-        Self {
-            total: bytes,
-            free: pending_set.track(&[Task::Credit], bytes),
-            permanent: 0,
-            is_reading_behind: false,
-        }
+        Self { total: bytes, free: pending_set.track(&[Task::Credit], bytes), is_reading_behind: false }
     }
 
     pub(crate) fn free(&self) -> u64 {
@@ -74,21 +57,15 @@ impl Budget {
 
     /// Returns the most that a window may reserve at its next resize. The result can be less than `own`, the window's
     /// present reservation.
-    pub(super) fn reservation_max(&self, own: u64, credit_kind: CreditKind) -> u64 {
-        let mut available = self.free.saturating_sub(self.total / CLOSING_RESERVE_DIVISOR);
-        if credit_kind == CreditKind::Permanent {
-            available = available.min((self.total / 2).saturating_sub(self.permanent));
-        }
+    pub(super) fn reservation_max(&self, own: u64) -> u64 {
+        let available = self.free.saturating_sub(self.total / CLOSING_RESERVE_DIVISOR);
         let growth_cap = own + available / GROWTH_DIVISOR;
         let fairness_cap = (own + available) * OWN_TO_AVAILABLE_MAX / (OWN_TO_AVAILABLE_MAX + 1);
         growth_cap.min(fairness_cap)
     }
 
     /// Changes the reservation of one window. The caller has checked that an increase fits.
-    pub(super) fn change_reservation(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
+    pub(super) fn change_reservation(&mut self, before: u64, after: u64) {
         *self.free = *self.free + before - after;
-        if credit_kind == CreditKind::Permanent {
-            self.permanent = self.permanent + after - before;
-        }
     }
 }

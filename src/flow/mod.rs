@@ -20,7 +20,7 @@ mod window;
 pub use self::assembly::Assembly;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
-    budget::{Budget, CreditKind},
+    budget::Budget,
     ceiling::HostFrames,
     control::{Control, Controls},
     entry::{FrameLimits, Outgoing, Refusal, RequestClock},

@@ -47,7 +47,7 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
 
 fn window(ceiling: u32) -> Window {
     let mut window = Window::new();
-    (window.ceiling, window.credit_kind) = (ceiling, CreditKind::Returnable);
+    (window.ceiling, window.has_reclaim) = (ceiling, true);
     window.open(WINDOW_MIN, ClockTime::START);
     window
 }
@@ -442,15 +442,11 @@ fn busy_windows_shrink_until_a_new_connection_has_as_much() {
 }
 
 #[test]
-fn windows_that_cannot_be_reclaimed_leave_half_of_the_budget() {
-    let mut budget = Budget::new(BUDGET, &PendingSet::default());
-    for _ in 0..1_000 {
-        let mut permanent = window(896 << 10);
-        permanent.credit_kind = CreditKind::Permanent;
-        (0..8).for_each(|_| use_up(&mut permanent, &mut budget));
-        assert!(!permanent.is_reclaimable());
-    }
-    assert!((BUDGET / 2..BUDGET / 2 + 1_024).contains(&budget.free()), "{budget:?}");
+fn a_window_without_reclaim_takes_nothing_from_the_budget() {
+    let (mut window, mut budget) = (window(896 << 10), Budget::new(BUDGET, &PendingSet::default()));
+    window.has_reclaim = false;
+    (0..8).for_each(|_| use_up(&mut window, &mut budget));
+    assert_eq!((window.size(), window.is_reclaimable(), budget.free()), (WINDOW_MIN.into(), false, BUDGET));
 }
 
 #[test]

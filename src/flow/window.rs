@@ -30,10 +30,11 @@
 //!
 //! An idle sender uses no credit, so it would keep its part of the budget for ever. The receiver therefore asks for the
 //! credit ([`Window::begin_reclaim_if_idle`]), and counts what the sender releases as consumed ([`Window::take_back`]).
+//! A sender without the extension for this keeps the smallest window, which reserves nothing, so it is never asked.
 
 use std::time::Duration;
 
-use super::budget::{Budget, CreditKind};
+use super::budget::Budget;
 use super::ceiling::{CeilingWatch, Totals};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
@@ -74,8 +75,8 @@ pub(crate) struct Window {
     size: u64,
     /// The largest size (`window_bytes_max`).
     pub(crate) ceiling: u32,
-    /// Whether the sender gives unused credit back when it is asked. If not, the budget lets the window grow less.
-    pub(crate) credit_kind: CreditKind,
+    /// Whether the sender gives unused credit back when it is asked. If not, the window never grows.
+    pub(crate) has_reclaim: bool,
     /// The shortest round trip to the peer: the delay of the link without a queue.
     round_trip: Option<Duration>,
     /// The total that the peer may send.
@@ -113,7 +114,7 @@ impl Window {
         Self {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
-            credit_kind: CreditKind::Permanent,
+            has_reclaim: false,
             round_trip: None,
             limit: 0,
             received: 0,
@@ -227,12 +228,12 @@ impl Window {
         }
         let wanted = if is_too_slow || budget.is_overcommitted() {
             SIZE_MIN.max(self.size / 2)
-        } else if took <= GROW_WITHIN * 3 / 4 {
+        } else if took <= GROW_WITHIN * 3 / 4 && self.has_reclaim {
             (2 * self.size).min(self.ceiling.into())
         } else {
             self.size
         };
-        self.size = wanted.min(SIZE_MIN + budget.reservation_max(self.reserved, self.credit_kind));
+        self.size = wanted.min(SIZE_MIN + budget.reservation_max(self.reserved));
         self.measured_from = Sample { at: moment.now, total: self.consumed };
     }
 
@@ -256,9 +257,7 @@ impl Window {
     /// Returns whether the window would shrink if an idle sender were asked for its credit. A closing sender is not
     /// worth asking, because its whole window is about to be released.
     pub(crate) fn is_reclaimable(&self) -> bool {
-        self.credit_kind == CreditKind::Returnable
-            && (self.has_spare_credit() || self.has_empty_reservation())
-            && !(self.is_reclaiming || self.is_closing)
+        (self.has_spare_credit() || self.has_empty_reservation()) && !(self.is_reclaiming || self.is_closing)
     }
 
     /// Returns whether the window reserves memory, but holds nothing in it.
@@ -325,7 +324,7 @@ impl Window {
     /// Sets the reservation so that the window can hold `bytes`, which must be at least [`SIZE_MIN`].
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {
         let before = std::mem::replace(&mut self.reserved, bytes - SIZE_MIN);
-        budget.change_reservation(before, self.reserved, self.credit_kind);
+        budget.change_reservation(before, self.reserved);
     }
 
     pub(crate) fn size(&self) -> u64 {

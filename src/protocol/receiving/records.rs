@@ -16,7 +16,7 @@ mod opening;
 
 use self::opening::{handle_hello, handle_hello_answer, handle_opening};
 use super::acks;
-use crate::flow::{Assembly, Control, CreditKind};
+use crate::flow::{Assembly, Control};
 use crate::io::Received;
 use crate::logs::About;
 use crate::protocol::closing::last_call;
@@ -283,7 +283,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
             || connection.calls.is_extended)
         && (!matches!(record, Record::Reclaim | Record::Release(_))
-            || connection.window.credit_kind == CreditKind::Returnable)
+            || connection.window.has_reclaim)
 }
 
 /// Handles a record on a connection whose handshake is complete. It may be closing or half-closed.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::egress;
 use crate::config::{Config, Transport};
-use crate::flow::{Budget, Control, CreditKind, FrameLimits, Overrun};
+use crate::flow::{Budget, Control, FrameLimits, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
@@ -64,6 +64,9 @@ pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
 }
 
 /// Turns on credit, and the extensions that require it, if both this engine and the peer's greeting offer them.
+///
+/// Each extension is agreed on its own. A dialler has made its offer before it sees the acceptor's, so it cannot
+/// fall back to the base protocol if the acceptor offers credit without the others.
 pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
     let terms = if core.config.flow_control { Terms::announced(greeting.extensions()) } else { None };
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -86,8 +89,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     } else if connection.lane == Lane::Completion && peer_offers(SMALL_FRAMES_EXTENSION) {
         connection.queue.limit_frames(SMALL_FRAMES);
     }
-    connection.window.credit_kind =
-        if peer_offers(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Permanent };
+    connection.window.has_reclaim = peer_offers(RECLAIM_EXTENSION);
     connection.window.ceiling = core.config.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
     // A dialler that was paused has granted nothing in its hello. If the pause has ended since, that has cleared

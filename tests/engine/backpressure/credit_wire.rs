@@ -2,7 +2,9 @@
 
 use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
 use wakeful_testkit::mesh::{kinds, plain};
-use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_request, channel_send, head};
+use wakeful_testkit::raw::{
+    APPLICATION, HELLO, REJECT, Raw, RawNode, channel_request, channel_send, credit, head, host, node_send,
+};
 use wakeful_testkit::stream::{End, TCP, pass, run};
 use wakeful_testkit::{CHANNEL, Config, Node, channel, ms, rid, transport, until};
 
@@ -119,6 +121,51 @@ fn an_idle_sender_is_asked_for_its_credit_and_may_release_no_more_than_it_has() 
     assert_eq!(node.engine.snapshot().window_budget_free, whole);
 }
 
+/// Sends on this lane so fast that a window with reclaim would double, and then stays idle.
+fn keeps_its_first_window(lane: &mut Raw, send: &[u8], node: &mut Node) {
+    let whole = node.engine.snapshot().window_budget_free;
+    for round in 1..=3 {
+        lane.send(send, &[&vec![0; 60_000 - (512 + 32 + 3 + 4) - send.len()]]);
+        let used = round * 60_000;
+        assert_eq!(lane.wait(node, GRANT).frames, [grant([used + 65_536, used, round, 0])]);
+    }
+    assert_eq!(node.engine.snapshot().window_budget_free, whole);
+    // Four times the peer's deadline, in which a mesh node sends nothing on its completion lane.
+    for _ in 0..60 {
+        let _ = node.pass(ms(1_000));
+        lane.sync(node);
+        lane.answer();
+    }
+    assert_eq!((lane.taken(RECLAIM), node.ready_peers()), (vec![], 1));
+}
+
+/// Each extension is optional (WIRE.md), for a client, a server, and a mesh node that dials or listens.
+#[test]
+fn a_peer_that_offers_credit_without_reclaim_gets_grants_keeps_its_first_window_and_stays() {
+    let (mut node, at) = server();
+    keeps_its_first_window(&mut join("raw", &at, &mut node), &channel_send(CHANNEL), &mut node);
+
+    let mut raw = Raw::server("raw");
+    // Only the extension for calls lets a server send messages.
+    raw.admission.extensions = [credit(1_024), vec![3, 0, 0, 0, 0]].concat();
+    let mut node = Node::client("client", &raw.endpoint);
+    raw.hello(&mut node);
+    raw.admit(&mut node);
+    keeps_its_first_window(&mut raw, &channel_send(CHANNEL), &mut node);
+
+    let (mut node, at) = Node::listens(host("node"));
+    let mut raw = RawNode::dialling("raw", &at);
+    raw.admission.extensions = credit(1_024);
+    raw.open(&mut node);
+    keeps_its_first_window(raw.lane(APPLICATION), &node_send(), &mut node);
+
+    let mut raw = RawNode::listening("raw");
+    raw.admission.extensions = credit(1_024);
+    let (mut node, _) = Node::join(plain("node").peer(raw.at()));
+    raw.admit(&mut node);
+    keeps_its_first_window(raw.lane(APPLICATION), &node_send(), &mut node);
+}
+
 #[test]
 fn a_reject_that_passes_held_records_loses_none_of_them() {
     let (mut node, at) = server();
@@ -136,17 +183,17 @@ fn a_reject_that_passes_held_records_loses_none_of_them() {
 fn a_listener_can_refuse_peers_without_credit() {
     let mut node = Node::new();
     let at = node.serve(Server::new(channel(), rid("server"), TCP[0].bind()).require_flow_control());
-    join("new", &at, &mut node);
-    let mut old = Raw::client("old", &at);
-    old.send(&head(HELLO, &old.admission.bytes()), &[]);
-    assert_eq!(old.wait(&mut node, REJECT).reason(), 8);
+    join("credited", &at, &mut node);
+    let mut base = Raw::client("base", &at);
+    base.send(&head(HELLO, &base.admission.bytes()), &[]);
+    assert_eq!(base.wait(&mut node, REJECT).reason(), 8);
 
     let lanes = Lanes { application: TCP[1].bind(), completion: TCP[1].bind() };
     let (mut node, at) = Node::listens(plain("node").listen(lanes).require_flow_control());
-    let mut old = Node::without_credit();
-    old.engine.join(plain("old").peer(at)).unwrap();
-    until(&mut [&mut old, &mut node], "the refusal", |nodes| !nodes[0].inbox.events.is_empty());
-    assert!(format!("{:?}", old.events()).contains("Refused(CapabilityMismatch)"));
+    let mut base = Node::without_credit();
+    base.engine.join(plain("base").peer(at)).unwrap();
+    until(&mut [&mut base, &mut node], "the refusal", |nodes| !nodes[0].inbox.events.is_empty());
+    assert!(format!("{:?}", base.events()).contains("Refused(CapabilityMismatch)"));
 }
 
 /// Goes on with the engine of a node, whose host answers each request with this many bytes.
