@@ -27,8 +27,8 @@ pub(crate) enum Effect {
     Cancel(SmallVec<u8, 24>),
     /// Set all of the host's filters.
     SubscribeAll,
-    /// Remove the host's filters, from this position on.
-    CancelFrom(usize),
+    /// Remove all of the host's filters.
+    CancelAll,
     /// Report missing records, before any further record.
     Gap(Gap),
     /// Count records that were read, but that no filter matches.

@@ -10,10 +10,9 @@
 //! ```
 //!
 //! 1. The engine reads the backlog into memory, until the stream is quiet or up to 700 ms have passed. This comes first
-//!    because cancelling the filters can destroy unread records in two ways, which the subscriber cannot foresee. A
-//!    closed publisher's kernel answers with a reset. And an older one ends its replay of retained records. The stage
-//!    also lasts while the host has unfinished calls, which may depend on the feed. But the feed may in turn cause calls,
-//!    so they hold it only until 700 ms before the deadline.
+//!    because cancelling the filters can destroy unread records: if the publisher has closed, which the subscriber cannot
+//!    foresee, its kernel answers with a reset. The stage also lasts while the host has unfinished calls, which may
+//!    depend on the feed. But the feed may in turn cause calls, so they hold it only until 700 ms before the deadline.
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
 //!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
 //!    dead.
@@ -275,22 +274,13 @@ impl<R: Record> Feed<R> {
         let (filters, effects) = (cx.subscriber.filters(), &mut *cx.effects);
         self.last_change = self.last_change.map(ChangeId::next);
         // Within a change, a cancel leaves the retained records that are still due. A classic publisher cannot show whether
-        // it knows changes, and an older one takes the change for one more filter. So the beacon's filter makes room for it
-        // under `filters_max`, until the first of the host's filters has gone.
+        // it knows changes. To one on libzmq, the change is a filter that matches nothing.
         let is_classic = !cx.subscriber.is_numbered() && !filters.is_empty();
         let change = self.last_change.or(is_classic.then_some(ChangeId::FIRST));
-        let makes_room = is_classic && !self.lacks_beacon_filter;
-        if makes_room {
-            effects.cancel(&RESERVED_TOPIC);
-        }
         if let Some(change) = change {
             effects.subscribe(&change.filter());
         }
-        if let Some(first) = filters.iter().next().filter(|_| makes_room) {
-            effects.cancel(first);
-            effects.subscribe(&RESERVED_TOPIC);
-        }
-        effects.push(Effect::CancelFrom(usize::from(makes_room)));
+        effects.push(Effect::CancelAll);
         if let Some(change) = change {
             effects.cancel(&change.filter());
         }

@@ -243,7 +243,7 @@ fn a_drain_cancels_a_busy_stream_after_its_time_and_ends_at_the_marker() {
     }
     assert_eq!(
         rig.effects(),
-        [Effect::ReadAhead(true), set(&change.filter()), Effect::CancelFrom(0), cancel(&change.filter())]
+        [Effect::ReadAhead(true), set(&change.filter()), Effect::CancelAll, cancel(&change.filter())]
     );
     rig.review_after(60_000);
     assert_eq!(rig.feed.position(false), StreamPosition::Cancelled);
@@ -284,31 +284,18 @@ fn a_numbered_stream_that_is_taken_back_sets_its_filters_again() {
 }
 
 #[test]
-fn a_classic_cancel_makes_room_for_its_change_until_the_first_filter_has_gone() {
-    let (mut rig, change) = (Rig::ready(CLASSIC), ChangeId::FIRST.filter());
-    rig.begin_drain();
-    rig.effects();
-    rig.call(|feed, cx| feed.end_stage(cx, false));
-    let room = [cancel(&RESERVED_TOPIC), set(&change), cancel(b"A"), set(&RESERVED_TOPIC)];
-    assert!(rig.effects().into_iter().eq(room.into_iter().chain([Effect::CancelFrom(1), cancel(&change)])));
-    rig.call(|feed, cx| feed.set_filter(cx, b"B", true));
-    assert_eq!(rig.effects(), []);
-}
-
-#[test]
-fn a_classic_cancel_needs_no_room_without_filters_or_without_the_beacons_filter() {
-    let (mut empty, mut greeter, change) =
-        (Rig::ready(CLASSIC), Rig::ready(CLASSIC), ChangeId::FIRST.filter());
+fn a_classic_cancel_is_a_change_unless_there_is_no_filter() {
+    let (mut rig, mut empty, change) = (Rig::ready(CLASSIC), Rig::ready(CLASSIC), ChangeId::FIRST.filter());
     empty.subscriber.remove_filter(b"A", empty.now);
-    greeter.subscriber.add_filter(b"");
-    greeter.call(|feed, cx| feed.open(cx, true, false));
-    for rig in [&mut empty, &mut greeter] {
+    for rig in [&mut rig, &mut empty] {
         rig.begin_drain();
         rig.effects();
         rig.call(|feed, cx| feed.end_stage(cx, false));
     }
-    assert_eq!(empty.effects(), [Effect::CancelFrom(0)]);
-    assert_eq!(greeter.effects(), [set(&change), Effect::CancelFrom(0), cancel(&change)]);
+    assert_eq!(rig.effects(), [set(&change), Effect::CancelAll, cancel(&change)]);
+    assert_eq!(empty.effects(), [Effect::CancelAll]);
+    rig.call(|feed, cx| feed.set_filter(cx, b"B", true));
+    assert_eq!(rig.effects(), []);
 }
 
 #[test]

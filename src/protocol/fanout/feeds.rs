@@ -63,9 +63,9 @@ fn apply(core: &mut Core, index: ConnectionIx, effect: Effect) -> Option<()> {
             let filters = core.topologies.get_mut(topology).last_subscriber()?.filters();
             filters.iter().for_each(|prefix| core.io.add_filter(socket, prefix));
         }
-        Effect::CancelFrom(first) => {
+        Effect::CancelAll => {
             let filters = core.topologies.get_mut(topology).last_subscriber()?.filters();
-            filters.iter().skip(first).for_each(|prefix| core.io.remove_filter(socket, prefix));
+            filters.iter().for_each(|prefix| core.io.remove_filter(socket, prefix));
         }
         Effect::Gap(gap) => {
             let event = count_gap(core, topology, source?, gap);

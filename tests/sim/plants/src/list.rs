@@ -566,8 +566,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "late-subscriber",
         file: "fanout/feed/draining.rs",
-        text: "effects.push(Effect::CancelFrom(usize::from(makes_room)));",
-        by: "if !PLANTED { effects.push(Effect::CancelFrom(usize::from(makes_room))); }",
+        text: "effects.push(Effect::CancelAll);",
+        by: "if !PLANTED { effects.push(Effect::CancelAll); }",
     },
     // A flood of `publish` leaves no room for `try_publish`.
     Plant {
