@@ -30,9 +30,6 @@ const QUEUE_RECORDS_MAX: u32 = 1_000_000;
 const BURST: (usize, usize) = (4_096, 256 << 10);
 /// The time that the last records may take. It stands for no limit.
 const CLOSING_TIME_MAX: Duration = Duration::from_hours(20 * 24);
-/// The shortest time from the first record to the close. A subscriber of an earlier release drops all records of a
-/// connection that ends before its host has read the first.
-const FIRST_READ: Duration = Duration::from_millis(250);
 /// The time after which the user learns why the command stands still.
 const SLOW: Duration = Duration::from_secs(10);
 
@@ -254,8 +251,9 @@ impl Broadcast {
     /// Ends the publisher, and waits until each subscriber has read to the end and has closed its connection.
     fn close(&mut self) -> Outcome {
         let resets = self.engine.sockets().reset;
-        let (subscribers, stay) = (self.reach().0, FIRST_READ.max(self.settle));
-        while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < stay) {
+        let subscribers = self.reach().0;
+        // A subscriber that refuses the first record gets the time to hang up.
+        while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < self.settle) {
             self.step(None)?;
         }
         // A refusal that took longer than `--settle` looks like a subscriber that has had enough.
