@@ -181,7 +181,7 @@ impl Publisher {
     /// is sent or counted like any queued record. That takes one step over the topics of each subscriber whose replay
     /// is not over. After a reconnect, a classic channel repeats them all. A numbered one delivers only those that the
     /// subscriber lacks, even if a `Gap` has counted them. On both kinds of channel, removing a filter and adding it
-    /// again repeats its retained records, unless a numbered subscriber is older than 0.1.4.
+    /// again repeats its retained records.
     ///
     /// If you dial a numbered publisher at two addresses, the second connection takes over after 6 s of silence on the
     /// first, and asks for the retained records again. If the publisher closes before that, its last records are
@@ -361,7 +361,7 @@ impl Subscriber {
     /// [`add_filter`](crate::Outbox::add_filter), unless you remove that filter first. If two connections lead to one publisher,
     /// the events of the second can come up to 5 s late.
     ///
-    /// A publisher on libzmq, or one older than 0.1.5, causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
+    /// A publisher on libzmq causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
     /// So does one behind a ZeroMQ proxy, because it takes the proxy for a single subscriber, and replays each filter only once.
     #[doc(alias = "wait_for_historical_data")]
     pub fn report_caught_up(mut self) -> Self {

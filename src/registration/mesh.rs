@@ -56,8 +56,8 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 /// Each pair of nodes has two lanes. The application lane carries probes, messages and requests. The completion lane
 /// carries replies and updates. The peer deadline applies to the application lane
 /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)). If only the completion lane goes silent for
-/// 15 s, the pair is lost as [`NoCompletionLane`](crate::Silence::NoCompletionLane). That needs flow control and
-/// release 0.1.4 or later at both ends.
+/// 15 s, the pair is lost as [`NoCompletionLane`](crate::Silence::NoCompletionLane). A foreign node must offer
+/// the extensions for flow control and for watching that lane.
 ///
 /// ```
 /// use wakeful::{ChannelName, Lanes, MeshName, MeshNode, Rid, Weight};
@@ -130,7 +130,7 @@ impl MeshNode {
 
     /// Sets the endpoints at which other nodes reach this node, if these endpoints differ from the bound
     /// ones. A node that binds a wildcard host needs this. If the advertised endpoints lead to a proxy, the
-    /// proxy must allow at least 15 s of silence. Between nodes before release 0.1.4, the completion lane can be silent for hours.
+    /// proxy must allow at least 15 s of silence.
     pub fn advertised(mut self, at: Lanes<Endpoint>) -> Self {
         self.advertised = Some(at);
         self

@@ -91,8 +91,8 @@ macro_rules! says_of_itself {
             /// To a peer with flow control, a large record travels in fragments between which probes pass. To
             /// any other peer, it must arrive within 10 s, or the connection ends.
             ///
-            /// An older mesh node does not learn the limit. A mesh node also limits the ZeroMQ frames of
-            /// unauthenticated peers to this size, or to 1 MiB if that is more.
+            /// A foreign mesh node learns the limit only if it reads that extension. A mesh node also limits the
+            /// ZeroMQ frames of unauthenticated peers to this size, or to 1 MiB if that is more.
             #[doc(alias = "ZMQ_MAXMSGSIZE")]
             pub fn message_bytes_max(mut self, bytes: u32) -> Self {
                 self.node.bytes_max = bytes;

@@ -18,8 +18,7 @@ const ARRIVALS_MAX: usize = 4_096;
 #[non_exhaustive]
 pub struct RequestStatus {
     /// How long the caller waits at most. Zero if its time-out has passed, or if it is gone. `None` if the caller has not said it,
-    /// like older peers and sessions. The time in the network is not subtracted, nor that in the queue of a caller
-    /// older than 0.1.6.
+    /// like a session or a peer that speaks only the base protocol. The time in the network is not subtracted.
     pub time_left: Option<Duration>,
     /// Whether the caller has cancelled the request.
     pub is_cancelled: bool,

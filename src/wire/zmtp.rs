@@ -150,7 +150,7 @@ impl<'a> Metadata<'a> {
             } else if name.eq_ignore_ascii_case(b"Identity") {
                 metadata.identity = value;
             } else if name.eq_ignore_ascii_case(RINGS_PROPERTY) {
-                // A dialler of 0.1.5 sends one byte, and so states no limit.
+                // A value of another length states no limit.
                 metadata.shared_bytes = Some(value.try_into().map_or(u64::MAX, u64::from_be_bytes));
             } else if name.eq_ignore_ascii_case(NAMES_PROPERTY) {
                 metadata.takes_names = true;

@@ -92,8 +92,8 @@ macro_rules! queues {
             /// * Records from before the publisher had all filters, or published while their filter was removed.
             /// * The first records of a topic, until a later one arrives. They are never reported if their filter
             ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
-            ///   is older than the connection or the publisher is older than 0.1.4. But [all that a full queue
-            ///   drops](crate::manual::fanout#gaps) is reported, if both ends have the direct transport and 0.1.7 or later.
+            ///   is older than the connection. But [all that a full queue
+            ///   drops](crate::manual::fanout#gaps) is reported, if both ends have the direct transport.
             /// * Records still in flight when the subscriber disconnects for good, and those published after its drain has
             ///   found the end of the stream.
             /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one

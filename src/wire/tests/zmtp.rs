@@ -128,7 +128,7 @@ proptest! {
 }
 
 #[test]
-fn the_property_for_shared_memory_states_a_size_unless_it_has_the_earlier_form() {
+fn the_property_for_shared_memory_states_a_size_unless_it_has_another_length() {
     for (value, bytes) in [(&b"\x011"[..], u64::MAX), (b"\x08\0\0\0\0\0\x80\x10\0", 8_392_704)] {
         let body = [b"\x05READY\x0bSocket-Type\0\0\0\x03SUB\x0fX-Wakeful-Rings\0\0\0", value].concat();
         let Ok(Command::Ready(metadata)) = Command::parse(&body) else { panic!("{value:?}") };

@@ -141,7 +141,7 @@ fn a_subscriber_counts_the_gaps_of_a_named_topic_from_its_dropped_envelope_on() 
     hear(&mut sink, &["t0 missed 1", "t0=a", "t1 missed 3", "orderly"]);
 }
 
-/// An older subscriber ends the connection at an envelope of kind 4, also behind a proxy.
+/// Such a subscriber need not know envelopes of kind 4, also behind a proxy.
 #[test]
 fn a_subscriber_that_has_not_asked_for_names_gets_none() {
     let (mut source, at) = super::stream_ends::direct(publisher(true).queue_records_max(2));

@@ -19,7 +19,7 @@ const RESERVE: usize = 1_024;
 const SHORTENED: &str = "a first frame of over 255 bytes is published under its first word, \
     so longer filters on wakeful's side miss the record";
 const USED_UP: &str = "the topics of the numbered channel are used up, so records with new first frames share topics, \
-    and travel whole; a bridge with --to sub needs 0.1.7 for them; if the plain sockets send no separate topic, leave out --numbered";
+    and travel whole; if the plain sockets send no separate topic, leave out --numbered";
 pub const STRIPPED: &str = "a topic is stripped, because it is the first word of a first part of over 255 bytes; \
     longer filters on wakeful's side, such as --subscribe, miss the record";
 

@@ -7,7 +7,7 @@ fn bytes(about: Option<About<'_>>, line: Line<'_>) -> String {
     written(&Stamped { at_ms: 5, about, line })
 }
 
-/// The texts are those that the releases print.
+/// Scripts parse these texts.
 #[test]
 #[rustfmt::skip]
 fn each_kind_of_line_has_exactly_these_bytes() {
@@ -71,7 +71,7 @@ fn a_damaged_field_spoils_no_other_and_an_unknown_event_is_passed_over() {
     assert!(matches!(read(json!({ "event": "new", "at_ms": 1, "host": 2 })), (Some(1), Heard::Other)));
 }
 
-/// Earlier releases took these words from `Debug`.
+/// Scripts parse these words, so they must not follow a renamed variant.
 #[test]
 #[rustfmt::skip]
 fn each_reason_has_its_word() {

@@ -53,7 +53,7 @@ impl Once {
     ) -> Result<bool, String> {
         if let Some(endpoint) = &self.unsupported {
             return Err(format!(
-                "the publisher at {endpoint} cannot tell when its state is complete; it needs the direct transport and wakeful 0.1.5, and no proxy in between"
+                "the publisher at {endpoint} cannot tell when its state is complete; it needs the direct transport, and no proxy in between"
             ));
         }
         if !self.reviews.is_due(now) {
