@@ -65,6 +65,7 @@ impl Engine {
         core.host.is_dropped = true;
         host_state::shorten_drain(core, core.clock_now().plus(DROP_TIME_MAX));
         let until = self.begin_stop(DROP_TIME_MAX);
+        self.core.io.prolong_publishers(DROP_TIME_MAX);
         while let Some(at) = next_look
             && self.turn_while_stopping(at, host)
         {

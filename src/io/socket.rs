@@ -140,8 +140,8 @@ pub(crate) enum Linger {
     Orderly,
     /// They have this long to leave, and at least 200 ms.
     For(Duration),
-    /// The engine is being dropped. Where a socket holds a queue of its own, that gets as long as a drop may wait. The
-    /// direct transport ends this time early if no byte moves, but libzmq cannot.
+    /// The engine is being dropped. It waits for the queues that it can see, so this is `Orderly` on the direct transport.
+    /// Those of libzmq get [`STALL_TIME_MAX`].
     Dropped,
     /// The last one is a reject to a peer that was never ready. That peer has a second to close first. If it saw the end
     /// sooner, a peer on libzmq would report the end and not read the reason.

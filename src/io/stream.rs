@@ -359,12 +359,20 @@ impl Stream {
     }
 
     /// Returns how many written bytes a close could still destroy: those that wait in TLS, and those that TCP has not seen
-    /// acknowledged. What a Unix socket or a ring has taken is safe. After a reset, nothing is left to wait for.
+    /// acknowledged. A Unix socket or a ring keeps what it has taken. After a reset, nothing is left to wait for.
     pub(crate) fn undelivered(&self) -> usize {
         match &self.socket.family {
             _ if self.socket.is_reset => 0,
             Family::Tcp(stream) => system::unacknowledged_bytes(stream).unwrap_or(0) + self.unsent(),
             Family::Unix(_) => self.unsent(),
+        }
+    }
+
+    /// Returns about how many written bytes the peer has yet to read from a Unix socket, with the kernel's overhead.
+    pub(super) fn unread_in_unix_socket(&self) -> usize {
+        match &self.socket.family {
+            Family::Tcp(_) => 0,
+            Family::Unix(stream) => system::unacknowledged_bytes(stream).unwrap_or(0),
         }
     }
 

@@ -45,7 +45,7 @@ use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::backlog::Backlog;
 use crate::io::pending::PENDING_MAX;
-use crate::io::socket::{CLOSE_LINGER, DROP_TIME_MAX, Handshake as Failure, Linger, SocketEvent, SocketId};
+use crate::io::socket::{CLOSE_LINGER, Handshake as Failure, Linger, SocketEvent, SocketId};
 use crate::tls::TlsFailure;
 
 /// About the most input that one step of a closing link discards. With more, a flooding peer would make steps longer.
@@ -185,14 +185,11 @@ impl Direct {
         linger: Linger,
         is_confirmed: bool,
     ) {
-        let now = self.clock.now();
+        let until = self.clock.now().plus(linger.time());
         if self.links.all.contains(socket.0) {
-            let until = now.plus(linger.time());
             self.close_link(shared, socket.0.index(), CloseTerms { linger, until, is_confirmed });
         } else {
-            // A publisher's queues close with its listener, whereas the caller has waited for those of other links.
-            let time = if linger == Linger::Dropped { DROP_TIME_MAX } else { linger.time() };
-            self.close_listener(shared, key_of_listener(socket), linger, now.plus(time));
+            self.close_listener(shared, key_of_listener(socket), linger, until);
         }
     }
 
@@ -396,11 +393,22 @@ impl Direct {
         }
     }
 
+    /// Gives the subscribers of all closed publishers `time` from now to read their queues, in place of their linger time.
+    /// The scan must have closed their links.
+    pub(in crate::io) fn prolong_publishers(&mut self, time: Duration) {
+        let later = self.clock.now().plus(time);
+        for (key, _) in self.links.all.iter().filter(|(_, link)| link.subscriber.is_some()) {
+            if self.linger_deadlines.get(key.index()).is_some() {
+                self.linger_deadlines.set(key.index(), later);
+            }
+        }
+    }
+
     /// Returns the output of all links and publishers that has not reached its peer's machine.
     pub(in crate::io) fn backlog(&self) -> Backlog {
         let of_links = self.links.all.iter().map(|(_, link)| link.undelivered() as u64).sum();
         let publishers = self.listeners.iter().filter_map(|(_, listener)| listener.publisher.as_ref());
-        Backlog::of_bytes(of_links) + publishers.map(Publisher::backlog).sum()
+        Backlog::of_bytes(of_links) + publishers.map(|publisher| publisher.backlog(&self.links)).sum()
     }
 
     /// Advances all closing links of an engine that is being dropped, and so gets no more turns. Returns the time until

@@ -93,6 +93,8 @@ struct Subscriber {
     markers: Markers,
     /// Set if the channel is numbered, and the subscriber takes the names of dropped topics.
     names: Option<Names>,
+    /// Whether the subscriber is an engine on the direct transport. Only those offer to take names.
+    is_direct: bool,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
     /// Under `keep_latest`, how many bytes the kernel may hold unsent. It is 0 until a limit is set.
@@ -275,6 +277,7 @@ impl Publisher {
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
+            is_direct: takes_names,
             names: (takes_names && self.source.is_some()).then(Names::default),
             is_stop_owed: false,
             unsent_max: 0,

@@ -69,7 +69,8 @@ mod unix {
         usize::try_from(bytes).ok().filter(|_| result == 0)
     }
 
-    /// Returns how many bytes that were written to a TCP socket its peer has not acknowledged. It needs Linux.
+    /// Returns how many bytes that were written to a TCP socket its peer has not acknowledged, or for a Unix socket, has
+    /// not read. It needs Linux.
     pub(in crate::io) fn unacknowledged_bytes(socket: &impl AsRawFd) -> Option<usize> {
         let mut bytes: libc::c_int = cfg!(target_os = "linux").then_some(0)?;
         // SAFETY: `TIOCOUTQ` writes one `int` through its argument, and does nothing else.

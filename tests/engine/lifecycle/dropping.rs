@@ -5,8 +5,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    Endpoint, Engine, Event, OwnedEvent, OwnedSessionEvent, Packet, Publisher, SendError, SessionDialler,
-    SessionEvent, SessionListener, Subscriber, Transport, host_fn,
+    Endpoint, Engine, Event, HostState, OwnedEvent, OwnedSessionEvent, Packet, Publisher, Registration,
+    SendError, SessionDialler, SessionEvent, SessionListener, Subscriber, Transport, host_fn,
 };
 use wakeful_testkit::stream::{ALL, End, TCP, run};
 use wakeful_testkit::{Node, Watchdog, any, any_path, channel, clock, ms, s, seeded, transport, until};
@@ -51,7 +51,10 @@ fn slowly(mut engine: Engine, cost: Duration) -> JoinHandle<u64> {
 
 /// Returns a publisher and its ready subscriber.
 fn feed(publisher: Publisher, is_numbered: bool) -> (Node, Node) {
-    let (mut source, mut sink) = (Node::new(), Node::new());
+    feed_between([Node::new(), Node::new()], publisher, is_numbered)
+}
+
+fn feed_between([mut source, mut sink]: [Node; 2], publisher: Publisher, is_numbered: bool) -> (Node, Node) {
     let subscriber = Subscriber::new(channel()).filter(b"");
     let (publisher, subscriber) =
         if is_numbered { (publisher.numbered(), subscriber.numbered()) } else { (publisher, subscriber) };
@@ -102,13 +105,36 @@ fn a_burst_reaches_a_slow_subscriber() {
 }
 
 #[test]
-fn a_drop_in_the_middle_of_a_drain_waits_likewise() {
-    let (mut source, sink) = feed(Publisher::new(channel(), any()), true);
-    let records = slowly(sink.into_engine(), ms(1));
-    publish(&mut source, 900, 30_000);
-    source.engine.drain(ms(100)).unwrap();
+fn a_drop_waits_likewise_for_a_publisher_that_has_begun_to_close() {
+    transport::pin(Transport::Direct);
+    for is_draining in [true, false] {
+        let (mut source, sink) = feed(Publisher::new(channel(), any()), true);
+        publish(&mut source, 900, 30_000);
+        if is_draining {
+            source.engine.drain(ms(500)).unwrap();
+            until(&mut [&mut source], "the stop", |nodes| {
+                nodes[0].now += ms(50);
+                nodes[0].engine.snapshot().host == HostState::Stopped
+            });
+        } else {
+            source.engine.unregister(&Registration::Publisher(channel())).unwrap();
+        }
+        let records = slowly(sink.into_engine(), ms(1));
+        drop(source.into_engine());
+        assert_eq!(records.join().unwrap(), 900, "{is_draining}");
+    }
+}
+
+/// The Unix socket takes the whole burst, and the subscriber's queue does not.
+#[test]
+fn a_burst_reaches_a_slow_subscriber_on_libzmq_over_ipc() {
+    let [source, sink] = [Transport::Direct, Transport::Libzmq]
+        .map(|it| Node::of(transport::builder_on(it, seeded()).build().unwrap()));
+    let (mut source, sink) = feed_between([source, sink], Publisher::new(channel(), any_path()), false);
+    let records = slowly(sink.into_engine(), Duration::from_micros(300));
+    publish(&mut source, 3_000, 100);
     drop(source.into_engine());
-    assert_eq!(records.join().unwrap(), 900);
+    assert_eq!(records.join().unwrap(), 3_000);
 }
 
 #[test]
@@ -139,6 +165,20 @@ fn a_drop_does_not_wait_for_the_confirmation_of_what_has_arrived() {
         assert!(took < ms(500), "{way:?}: {took:?}");
         run(&mut ends[..1], |ends| !ends[0].host.lost.is_empty());
         assert_eq!(ends[0].host.messages, 100, "{way:?}");
+    }
+}
+
+#[test]
+fn a_drop_does_not_wait_for_a_subscriber_whose_socket_has_the_records() {
+    for bind in [any(), any_path()] {
+        let (mut source, mut sink) = feed(Publisher::new(channel(), bind), true);
+        publish(&mut source, 100, 100);
+        let took = time_to_drop(source.into_engine());
+        assert!(took < ms(500), "{took:?}");
+        let is_record = |event: &&OwnedEvent| matches!(event, OwnedEvent::Published { .. });
+        until(&mut [&mut sink], "the records", |nodes| {
+            nodes[0].inbox.events.iter().filter(is_record).count() == 100
+        });
     }
 }
 

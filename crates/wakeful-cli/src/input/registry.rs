@@ -24,7 +24,7 @@ pub struct Registry {
 
 /// Reads a registry file. An entry has `rid`, `generation` and `endpoint`, and may have the server's public `key` and
 /// its `security` identity. Numbers may stand in quotes, names of fields may have any case, and unknown fields are
-/// ignored. Files of earlier releases may have a field twice, or other things under `key` and `security`. So that is
+/// ignored. Stored files may have a field twice, or other things under `key` and `security`. So that is
 /// only a [warning](Registry::warning): the last field counts, and a bad `key` or `security` is ignored, unless
 /// the `key` has about the length of one.
 ///

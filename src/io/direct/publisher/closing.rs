@@ -10,11 +10,12 @@
 //!
 //! `protocol/fanout/publishing.rs` publishes the counts and the stop notice right after [`Publisher::allow_last`].
 
-use super::Publisher;
+use super::{Publisher, Subscriber};
 use crate::fanout::Pace;
 use crate::io::backlog::Backlog;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
+use crate::io::stream::Stream;
 use crate::wire::numbered::Source;
 
 impl Publisher {
@@ -27,16 +28,20 @@ impl Publisher {
         self.finish_replays(shared, links);
     }
 
-    /// Returns what waits in the queues of the subscribers.
-    pub(in crate::io::direct) fn backlog(&self) -> Backlog {
-        let queues = self.subscribers.iter().map(|(_, subscriber)| subscriber.queue.position());
-        queues
-            .map(|(messages, written)| Backlog {
-                bytes: 0,
+    /// Returns what the subscribers would miss if the process ended now, beyond what their links
+    /// [have not delivered](Stream::undelivered).
+    pub(in crate::io::direct) fn backlog(&self, links: &Links) -> Backlog {
+        let of_subscriber = |subscriber: &Subscriber| {
+            let (messages, written) = subscriber.queue.position();
+            // If its own queue is full, libzmq discards the content of a Unix socket whose other end has closed.
+            let stream = subscriber.stream(links).filter(|_| !subscriber.is_direct);
+            Backlog {
+                bytes: stream.map_or(0, Stream::unread_in_unix_socket) as u64,
                 published: messages as u64,
                 published_written: written as u64,
-            })
-            .sum()
+            }
+        };
+        self.subscribers.iter().map(|(_, subscriber)| of_subscriber(subscriber)).sum()
     }
 
     /// Queues the rest of all replays of filters.
