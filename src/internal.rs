@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use crate::clock::TestClock;
 pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
-pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
+pub use crate::engine::{DROP_TIME_MAX, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 use crate::error::RegisterError;
 use crate::host::{Host, Outbox};
 pub use crate::io::Backlog;
@@ -46,9 +46,6 @@ pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
 pub fn shorten_drain(engine: &mut Engine) {
     engine.shorten_drain();
 }
-
-/// The longest time for which [`stop_for_good`] waits.
-pub const DROP_TIME_MAX: Duration = crate::io::DROP_TIME_MAX;
 
 /// Returns what has not reached its peer's machine yet. It lacks what libzmq has taken. This costs a system call for each connection.
 pub fn backlog(engine: &Engine) -> Backlog {

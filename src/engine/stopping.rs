@@ -8,12 +8,12 @@ mod patience;
 
 use std::time::Duration;
 
+pub use self::patience::DROP_TIME_MAX;
 use self::patience::Patience;
 use super::Engine;
 use crate::clock::{ClockTime, RealTime};
-use crate::config::Transport;
 use crate::host::host_fn;
-use crate::io::{Backlog, CLOSE_LINGER, DROP_TIME_MAX, STALL_TIME_MAX};
+use crate::io::{Backlog, CLOSE_LINGER};
 use crate::logs::{self, About, Level, anonymous};
 use crate::protocol::closing::host_state;
 use crate::protocol::handshake::monitor;
@@ -24,9 +24,9 @@ use crate::state::outcome::WaitEnd;
 use crate::turn::{self, AnyHost, TurnBudget};
 use crate::wire::HostState;
 
-/// How long a dropped engine waits for its sockets to close, beyond their linger time. It is measured by the monotonic
-/// clock, because libzmq's own timers may follow another one.
-const CLOSING_TIME_MAX: Duration = Duration::from_millis(800);
+/// How long a dropped engine waits for its sockets to close. It is measured by the monotonic clock, because libzmq's own
+/// timers may follow another one.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(1);
 /// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
 const CLOSING_STEP: Duration = Duration::from_millis(100);
 
@@ -73,13 +73,14 @@ impl Engine {
         }
         let left = backlog(&self.core);
         // A stop that has ended by itself has every confirmation. Only its own notices may still lack TCP's acknowledgement.
-        if next_look.is_none() && !left.is_empty() {
-            warn_of(left);
-            // libzmq's sockets need not wait for the same peers again.
-            self.core.host.is_dropped = false;
-        }
+        let has_given_up = next_look.is_none() && !left.is_empty();
         self.shorten_drain();
         self.end_stop(until, host);
+        if has_given_up {
+            warn_of(left);
+            // A publisher of libzmq would go on waiting for the same subscribers.
+            self.close_sockets(CLOSE_LINGER + CLOSING_STEP);
+        }
     }
 
     /// Begins the close of each connection, which may take `time`. Returns that deadline.
@@ -129,11 +130,9 @@ impl Engine {
         }
     }
 
-    /// Waits until the sockets of a stopped engine have closed.
-    fn close_sockets(&mut self) {
-        let core = &mut *self.core;
-        let has_queues = core.config.transport == Transport::Libzmq && core.host.is_dropped;
-        let mut left = if has_queues { STALL_TIME_MAX } else { CLOSE_LINGER } + CLOSING_TIME_MAX;
+    /// Waits until the sockets of a stopped engine have closed, and leaves them after `time_max`.
+    fn close_sockets(&mut self, time_max: Duration) {
+        let (core, mut left) = (&mut *self.core, time_max);
         let mut now = core.clock.now();
         while core.io.sockets() > 0 {
             let step = left.min(CLOSING_STEP);
@@ -149,7 +148,7 @@ impl Engine {
     }
 }
 
-/// Returns what has not left yet. It lacks what libzmq has taken, because libzmq does not tell.
+/// Returns what has not left yet.
 fn backlog(core: &Core) -> Backlog {
     let queued = core.table.iter().map(|(_, connection)| connection.queue.bytes());
     let of_sessions =
@@ -158,16 +157,19 @@ fn backlog(core: &Core) -> Backlog {
 }
 
 fn warn_of(Backlog { bytes, published, .. }: Backlog) {
-    logs::write(
-        About::Host,
-        Level::Warn,
-        anonymous!(
-            "the engine was dropped before its last records had left: {} bytes and {} published messages may be lost; \
-         a drain can wait longer",
-            bytes,
-            published
-        ),
-    );
+    let warn = |line| logs::write(About::Host, Level::Warn, line);
+    if published == 0 {
+        warn(anonymous!(
+            "a slow peer may miss the last {} bytes or more of this engine; drain it to wait longer",
+            bytes
+        ));
+    } else {
+        warn(anonymous!(
+            "slow peers miss {} queued messages of this engine's publishers, and perhaps {} more bytes; drain it to wait longer",
+            published,
+            bytes
+        ));
+    }
 }
 
 impl Drop for Engine {
@@ -182,13 +184,12 @@ impl Drop for Engine {
     /// It does not wait for slow peers during a panic, nor after [`Engine::stop`]. So a thread that must not block for long
     /// calls `stop` first.
     ///
-    /// libzmq does not tell what is in its own queues, which therefore get up to 2 s, and no warning. Nor can it be
-    /// hurried: if a publisher's drain has begun to wait for a subscriber that reads nothing, its socket stays until the
-    /// deadline of that drain. The drop then starts the thread `wakeful-linger`, which frees the socket and libzmq's threads
-    /// at that time and ends.
+    /// libzmq cannot be hurried. If a publisher has begun to wait for a subscriber that reads nothing, its socket stays for the
+    /// whole 5 s, or until the deadline of a drain. The drop then starts the thread `wakeful-linger`, which frees the socket and
+    /// libzmq's threads at that time and ends.
     fn drop(&mut self) {
         #[expect(clippy::mut_mut, reason = "a reference to a host is the `AnyHost`")]
         self.stop_for_good(&mut &mut host_fn(|_, _| {}));
-        self.close_sockets();
+        self.close_sockets(CLOSING_TIME_MAX);
     }
 }

@@ -67,9 +67,8 @@ pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
-    Answered, Arrival, CLOSE_LINGER, Credential, DROP_TIME_MAX, Dial, HANDSHAKE_TIMEOUT, Handshake,
-    KEEP_ALIVE_TIMEOUT, Limits, Linger, Listen, Mechanism, Options, STALL_TIME_MAX, SocketEvent, SocketId,
-    SubscriberCounts,
+    Answered, Arrival, CLOSE_LINGER, Credential, Dial, HANDSHAKE_TIMEOUT, Handshake, KEEP_ALIVE_TIMEOUT,
+    Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;
 pub use backlog::Backlog;

@@ -20,12 +20,6 @@ use crate::wire::numbered::Source;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time that a graceful close gives the last records to leave.
 pub(crate) const CLOSE_LINGER: Duration = Duration::from_millis(200);
-/// The most time that the last records get while an engine is dropped. With less, a slow peer would miss more of a burst.
-/// With more, a peer that trickles would hold up the end of a program for longer.
-pub(crate) const DROP_TIME_MAX: Duration = Duration::from_secs(5);
-/// A dropped engine gives up its last records when none has moved for this long. With less, a peer with a slow handler
-/// would seem frozen. With more, a frozen one would hold up the end of a program for longer.
-pub(crate) const STALL_TIME_MAX: Duration = Duration::from_secs(2);
 /// Idle time, probe interval and probe count of TCP keep-alive.
 pub(super) type KeepAlive = (Duration, Duration, i32);
 /// These free the file descriptor of a half-open
@@ -140,9 +134,6 @@ pub(crate) enum Linger {
     Orderly,
     /// They have this long to leave, and at least 200 ms.
     For(Duration),
-    /// The engine is being dropped. It waits for the queues that it can see, so this is `Orderly` on the direct transport.
-    /// Those of libzmq get [`STALL_TIME_MAX`].
-    Dropped,
     /// The last one is a reject to a peer that was never ready. That peer has a second to close first. If it saw the end
     /// sooner, a peer on libzmq would report the end and not read the reason.
     Refusal,
@@ -152,7 +143,7 @@ impl Linger {
     pub(super) fn time(self) -> Duration {
         match self {
             Self::None => Duration::ZERO,
-            Self::Orderly | Self::Dropped => CLOSE_LINGER,
+            Self::Orderly => CLOSE_LINGER,
             Self::Refusal => Duration::from_secs(1),
             Self::For(time) => time.max(CLOSE_LINGER),
         }

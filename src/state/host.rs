@@ -18,7 +18,7 @@ pub(crate) struct HostStatus {
     pub(crate) handlers: Handlers,
     /// Set while the host relocates or drains with a deadline.
     pub(crate) leaving: Option<Leaving>,
-    /// Whether the engine is being dropped, and still waits for its last records to leave.
+    /// Whether the engine is being dropped.
     pub(crate) is_dropped: bool,
     pub(crate) pressure: Pressure,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.

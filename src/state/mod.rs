@@ -269,7 +269,6 @@ impl Core {
     /// Returns how long the last records of a socket may take to leave after an orderly close.
     pub(crate) fn orderly_linger(&self) -> Linger {
         match self.host.leaving {
-            _ if self.host.is_dropped => Linger::Dropped,
             Some(Leaving { until, .. }) => Linger::For(until.since(self.clock_now())),
             None => Linger::Orderly,
         }
@@ -278,13 +277,7 @@ impl Core {
     /// Returns how long the last records of a dialled connection may take to leave. They get time only if the host
     /// has closed the connection, or if the topology has stopped. Otherwise they are dropped.
     pub(crate) fn linger_of(&self, connection: &Connection) -> Linger {
-        let has_peer_gone =
-            connection.remains().transport_is_lost || connection.peer_state == HostState::Stopped;
         match self.state_in(connection.topology) {
-            // libzmq waits for the whole linger time if it has a record for a peer that is gone.
-            HostState::Stopped if self.host.is_dropped && (has_peer_gone || connection.is_confirmed()) => {
-                Linger::Orderly
-            }
             HostState::Stopped => self.orderly_linger(),
             _ => connection.sweep().map_or(Linger::None, |sweep| sweep.linger),
         }

@@ -165,7 +165,7 @@ impl Driver {
 
 impl Drop for Driver {
     /// Stops the engine, which ends every future and stream. This blocks, but never on a worker of a runtime that goes on: it runs
-    /// on a thread for blocking work, in a shutdown of the runtime, or in a panic, which does not wait.
+    /// on a thread for blocking work, in a shutdown of the runtime, or in a panic of the driver, which does not wait.
     fn drop(&mut self) {
         self.state.lend(|state| {
             state.host.requests.all.iter_mut().for_each(|queue| queue.is_abandoned = true);

@@ -3,8 +3,14 @@
 use std::time::Duration;
 
 use crate::clock::RealTime;
-use crate::io::{Backlog, CLOSE_LINGER, DROP_TIME_MAX, STALL_TIME_MAX};
+use crate::io::{Backlog, CLOSE_LINGER};
 
+/// The most time that the last records get while an engine is dropped. With less, a slow peer would miss more of a burst.
+/// With more, a peer that trickles would hold up the end of a program for longer.
+pub const DROP_TIME_MAX: Duration = Duration::from_secs(5);
+/// A dropped engine gives up its last records when none has moved for this long. With less, a peer with a slow handler
+/// would seem frozen. With more, a frozen one would hold up the end of a program for longer.
+const STALL_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often the backlog is measured, which takes a system call for each connection. No event tells that TCP has had its
 /// acknowledgement, so with more the drop would return later.
 const LOOK_INTERVAL: Duration = Duration::from_millis(25);
@@ -13,26 +19,28 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Patience {
     begun: RealTime,
     /// The backlog at the last look, and since when it has been that.
-    last: (Backlog, RealTime),
+    last: Option<(Backlog, RealTime)>,
 }
 
 impl Patience {
     pub(super) fn begin(now: RealTime) -> Self {
-        Self { begun: now, last: (Backlog::default(), now) }
+        Self { begun: now, last: None }
     }
 
-    /// Returns the end of the linger time, for which the peers may confirm even if nothing is left to send.
+    /// Returns a time just before the end of the linger time, for which the peers may confirm even if nothing is left to send.
     pub(super) fn first_look(&self) -> RealTime {
-        self.begun.plus(CLOSE_LINGER)
+        self.begun.plus(CLOSE_LINGER - LOOK_INTERVAL)
     }
 
     /// Notes the backlog at `now`. Returns when to look again, or `None` if the wait is over.
     pub(super) fn next_look(&mut self, now: RealTime, backlog: Backlog) -> Option<RealTime> {
-        if backlog != self.last.0 {
-            self.last = (backlog, now);
-        }
-        let end = self.last.1.plus(STALL_TIME_MAX).min(self.begun.plus(DROP_TIME_MAX));
-        (!backlog.is_empty() && now < end).then(|| now.plus(LOOK_INTERVAL).min(end))
+        let unchanged_since = self.last.filter(|(last, _)| *last == backlog).map(|(_, since)| since);
+        let since = unchanged_since.unwrap_or(now);
+        self.last = Some((backlog, since));
+        // It takes two looks, because libzmq's thread may be about to refill a socket that the peer has just emptied.
+        let has_left = backlog.is_empty() && unchanged_since.is_some();
+        let end = since.plus(STALL_TIME_MAX).min(self.begun.plus(DROP_TIME_MAX));
+        (!has_left && now < end).then(|| now.plus(LOOK_INTERVAL).min(end))
     }
 }
 
@@ -58,12 +66,12 @@ mod tests {
 
     #[test]
     fn the_wait_ends_when_the_backlog_has_left() {
-        assert_eq!(wait(|at| 3_000_u64.saturating_sub(at)), 3_000);
+        assert_eq!(wait(|at| 3_000_u64.saturating_sub(at)), 3_025);
     }
 
     #[test]
     fn a_backlog_that_stands_still_is_given_up_after_2_s() {
-        assert_eq!(wait(|_| 1), 2_200);
+        assert_eq!(wait(|_| 1), 2_175);
         assert_eq!(wait(|at| 9_000 - at.min(1_000)), 3_000);
     }
 

@@ -281,7 +281,7 @@ impl Direct {
             Linger::None => false,
             // Unauthenticated peers can cause any number of refusals, which must not use up the file descriptors.
             Linger::Refusal => self.lingering_refusals < PENDING_MAX,
-            Linger::Orderly | Linger::For(_) | Linger::Dropped => true,
+            Linger::Orderly | Linger::For(_) => true,
         };
         if !(can_carry_records && may_linger) {
             return self.remove(shared, index);

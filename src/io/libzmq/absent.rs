@@ -6,6 +6,7 @@ use mio::{Registry, Token};
 
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::anchor::Anchor;
+use crate::io::backlog::Backlog;
 use crate::io::error::{IoError, SendRefused};
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::{Answered, Credential, Dial, Limits, Linger, Listen, Options, SocketEvent, SocketId};
@@ -63,6 +64,7 @@ impl Libzmq {
         fn abandon(&PendingSet);
         fn leave(&PendingSet);
         fn owner(SocketId) -> Option<u32>;
+        fn backlog() -> Backlog;
         fn sockets() -> usize;
         fn contexts() -> usize;
         fn answer_authentication(&Registry, impl FnOnce(u32, &Credential<'_>) -> bool) -> Option<Answered>;

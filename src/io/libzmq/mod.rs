@@ -6,6 +6,7 @@
 //! made a call. [`Libzmq::settle`] checks the listed sockets for input before the host sleeps.
 
 mod calls;
+mod connections;
 mod contexts;
 mod curve;
 mod leftovers;
@@ -25,6 +26,7 @@ use self::calls::{receive, retry, send_whole};
 use self::contexts::Contexts;
 use self::socket::{Input, Plan, Socket};
 use self::zap::ZapSocket;
+use super::backlog::Backlog;
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
 use super::ipc::{self, Binding};
@@ -313,6 +315,13 @@ impl Libzmq {
         self.socket(socket).map(|socket| socket.owner)
     }
 
+    /// Returns how many bytes the kernel still has to deliver for all connections.
+    pub(super) fn backlog(&self) -> Backlog {
+        Backlog::of_bytes(
+            self.sockets.iter().map(|(_, socket)| socket.connections.undelivered() as u64).sum(),
+        )
+    }
+
     pub(super) fn sockets(&self) -> usize {
         self.sockets.len()
     }
@@ -471,7 +480,10 @@ impl Libzmq {
             let Some(event) = monitor::read(&socket.reader, socket.dialled, zmq::DONTWAIT) else {
                 return true;
             };
+            socket.connections.note(event);
             let event = match (event, &socket.target) {
+                // For a dial, this has only named the descriptor.
+                (SocketEvent::Accepted { .. }, _) if socket.dialled => continue,
                 (SocketEvent::Unreachable, Some(endpoint)) => ipc::failed_dial(endpoint),
                 _ => event,
             };

@@ -69,6 +69,7 @@ impl Handshakes {
 
 const CLOSED: u16 = Monitored::CLOSED as u16;
 const ACCEPTED: u16 = Monitored::ACCEPTED as u16;
+const CONNECTED: u16 = Monitored::CONNECTED as u16;
 const DISCONNECTED: u16 = Monitored::DISCONNECTED as u16;
 const STOPPED: u16 = Monitored::MONITOR_STOPPED as u16;
 const SUCCEEDED: u16 = Monitored::HANDSHAKE_SUCCEEDED as u16;
@@ -85,7 +86,7 @@ const FULL: i32 = 500;
 /// retry that never comes. Failed accepts are left out, too. Without free file descriptors, libzmq would
 /// report some 500,000 of them a second.
 pub(super) const MONITORED_EVENTS: i32 =
-    (CLOSED | ACCEPTED | DISCONNECTED | STOPPED | SUCCEEDED | NO_DETAIL | PROTOCOL | AUTH) as i32;
+    (CLOSED | ACCEPTED | CONNECTED | DISCONNECTED | STOPPED | SUCCEEDED | NO_DETAIL | PROTOCOL | AUTH) as i32;
 
 /// Reads the next event that matters to a socket. With the `flags` `DONTWAIT`, returns `None` once the monitor is empty.
 pub(super) fn read(reader: &zmq::Socket, dialled: bool, flags: i32) -> Option<SocketEvent> {
@@ -110,7 +111,7 @@ fn translate(kind: u16, value: i32, dialled: bool) -> Option<SocketEvent> {
         SUCCEEDED => Some(SocketEvent::Connected),
         // A listening socket reports this only for itself, when it closes.
         CLOSED if dialled => Some(SocketEvent::Unreachable),
-        ACCEPTED => Some(SocketEvent::Accepted { fd: value }),
+        ACCEPTED | CONNECTED => Some(SocketEvent::Accepted { fd: value }),
         AUTH if value == FULL => Some(SocketEvent::HandshakeFailed(Handshake::Full)),
         AUTH => Some(SocketEvent::HandshakeFailed(Handshake::KeyRefused)),
         PROTOCOL if value == MECHANISM_MISMATCH => Some(SocketEvent::HandshakeFailed(Handshake::Mechanism)),

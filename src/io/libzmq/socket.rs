@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::calls::{catch_panic, retry};
+use super::connections::Connections;
 use super::monitor::{self, Handshakes};
 use super::zap::ZapSocket;
 use crate::collections::slots::Key;
@@ -15,7 +16,6 @@ use crate::io::error::IoError;
 use crate::io::ipc::Binding;
 use crate::io::socket::{
     CONNECT_TIMEOUT, Dial, HANDSHAKE_TIMEOUT, KEEP_ALIVE, Limits, Linger, Listen, Mechanism, Options,
-    STALL_TIME_MAX,
 };
 use crate::rng::random;
 
@@ -168,6 +168,7 @@ pub(super) struct Socket {
     /// Whether the caller knows the socket. The caller gets no events of a socket that could not be opened.
     pub(super) known: bool,
     pub(super) handshakes: Handshakes,
+    pub(super) connections: Connections,
     pub(super) subscribers_max: Option<u32>,
     pub(super) kind: zmq::SocketType,
     /// Whether the peer of a subscriber is an XPUB socket. libzmq tells that only with a record.
@@ -200,6 +201,7 @@ impl Socket {
             is_unheard: false,
             known: false,
             handshakes: Handshakes::default(),
+            connections: Connections::default(),
             subscribers_max: plan.subscribers_max,
             kind: plan.socket_type,
             has_xpub_peer: (plan.socket_type != zmq::XSUB).then_some(false),
@@ -243,17 +245,16 @@ impl Socket {
     }
 
     /// Returns how long libzmq goes on sending after the close. Nothing can shorten that time later, and a context
-    /// ends only after it. So only a publisher gets the whole time of a drain: all others have had the confirmation of
+    /// ends only after it. So only a publisher gets the whole time of a drain or a drop: all others have had the confirmation of
     /// their peers, or their time for it.
     pub(super) fn linger(&self, wanted: Linger) -> Duration {
-        let time = if wanted == Linger::Dropped { STALL_TIME_MAX } else { wanted.time() };
+        let time = wanted.time();
         match self.kind {
             // It has only filters to send, and waits the whole time if its publisher has gone.
             zmq::XSUB => Duration::ZERO,
             zmq::PUB if wanted != Linger::None => {
                 time + Duration::from_millis(SPREAD_MS.start + random() % (SPREAD_MS.end - SPREAD_MS.start))
             }
-            _ if wanted == Linger::Dropped => time,
             _ => time.min(CONFIRMED_LINGER_MAX),
         }
     }

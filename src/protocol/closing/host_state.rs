@@ -21,7 +21,7 @@ use super::{confirmed_close, drain, teardown};
 use crate::clock::ClockTime;
 use crate::deadline::Deadline;
 use crate::error::StateError;
-use crate::io::{CLOSE_LINGER, SocketId};
+use crate::io::{CLOSE_LINGER, Linger, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::closing::last_call;
 use crate::protocol::fanout::{draining, publishing};
@@ -145,7 +145,7 @@ fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
         core.liveness.end(check);
         // A publisher has no connections in the table to wait for, and subscribers that dial again must not find it.
         // `Ends::publishers` tracks its last records.
-        return close_listening(core, socket);
+        return close_listening(core, socket, Linger::For(until.since(core.clock_now())));
     }
     // The direct transport refuses new peers from now on. The listeners close later, because that removes their
     // accepted connections.
@@ -312,7 +312,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
             let Stopping { topology, sockets, .. } = core.ends.stopping.remove(at);
             core.topologies.get_mut(topology).unregistered_subscriber = None;
             for socket in sockets.into_iter().flatten() {
-                close_listening(core, socket);
+                close_listening(core, socket, core.orderly_linger());
             }
         }
         Step::CloseLinks => core.io.close_next_link(),
@@ -359,13 +359,13 @@ fn losses(core: &Core) -> Losses {
 }
 
 /// Closes a socket that listens or publishes, and removes its accepted connections.
-fn close_listening(core: &mut Core, socket: SocketIx) {
+fn close_listening(core: &mut Core, socket: SocketIx, linger: Linger) {
     let accepted: Vec<ConnectionIx> = core.table.accepted_on(socket).collect();
     for index in accepted {
         teardown::remove_accepted(core, index);
     }
     let Some((id, key)) = core.table.close_socket(socket, None) else { return };
-    core.io.close(id, core.orderly_linger());
+    core.io.close(id, linger);
     core.rotation.remove_socket(key);
 }
 

@@ -8,7 +8,7 @@ use wakeful::{
     Endpoint, Engine, Event, HostState, OwnedEvent, OwnedSessionEvent, Packet, Publisher, Registration,
     SendError, SessionDialler, SessionEvent, SessionListener, Subscriber, Transport, host_fn,
 };
-use wakeful_testkit::stream::{ALL, End, TCP, run};
+use wakeful_testkit::stream::{ALL, End, TCP, ready, run};
 use wakeful_testkit::{Node, Watchdog, any, any_path, channel, clock, ms, s, seeded, transport, until};
 
 /// Takes the engine out of an end, whose own drop would not wait.
@@ -76,7 +76,6 @@ fn publish(source: &mut Node, records: usize, bytes: usize) {
 
 #[test]
 fn twelve_photos_reach_a_slow_handler() {
-    transport::pin(Transport::Direct);
     for way in ALL {
         let [mut receiver, mut sender] = way.pair();
         let records = slowly(engine_of(&mut receiver), ms(100));
@@ -90,6 +89,20 @@ fn twelve_photos_reach_a_slow_handler() {
         }
         drop(engine_of(&mut sender));
         assert_eq!(records.join().unwrap(), 12, "{way:?}");
+    }
+}
+
+/// libzmq would close as soon as the kernel has the last byte, and the receiver's next grant would then reset the connection.
+#[test]
+fn the_photos_of_a_sender_on_libzmq_reach_a_slow_handler_on_the_direct_transport() {
+    for way in TCP {
+        let end = |transport| way.end(transport::builder_on(transport, seeded()).build().unwrap());
+        let (receiver, at) = end(Transport::Direct).listening();
+        let [mut receiver, mut sender] = ready([receiver, end(Transport::Libzmq).dialling(&[at])]);
+        let records = slowly(engine_of(&mut receiver), ms(300));
+        sender.fill(6, 1_000_000);
+        drop(engine_of(&mut sender));
+        assert_eq!((sender.sent, records.join().unwrap()), (6, 6), "{way:?}");
     }
 }
 
@@ -218,11 +231,8 @@ fn stuck() -> (Engine, Node) {
 #[test]
 fn a_frozen_subscriber_is_given_up_after_2_s() {
     let (source, _sink) = stuck();
-    let (begin, is_direct) = (Instant::now(), source.transport() == Transport::Direct);
     let took = time_to_drop(source);
-    // libzmq follows the real clock, which runs ahead of the engine's on a busy machine.
-    let waited = if is_direct { took } else { begin.elapsed() };
-    assert!(waited >= s(2) && took < ms(2_600), "{waited:?}, {took:?}");
+    assert!((s(2)..ms(2_600)).contains(&took), "{took:?}");
 }
 
 #[test]

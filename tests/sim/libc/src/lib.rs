@@ -16,6 +16,10 @@ pub const TIOCOUTQ: u64 = 0x5411;
 /// It needs none, and has only the signature of the real call.
 pub unsafe fn ioctl(descriptor: c_int, request: u64, bytes: &mut c_int) -> c_int {
     std::simulated::call();
+    // The descriptors that the stand-in for libzmq names have no socket.
+    if mio::tcp::with(|network| network.ends.len()) <= descriptor as usize {
+        return -1;
+    }
     *bytes = mio::tcp::with(|network| match request {
         FIONREAD => network.ends[descriptor as usize].count_input(),
         TIOCOUTQ => network.ends[descriptor as usize].output.len(),
