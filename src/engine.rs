@@ -29,7 +29,6 @@ use crate::protocol::closing::host_state;
 use crate::state::Core;
 
 pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
-pub use stopping::DROP_TIME_MAX;
 
 /// The messaging engine: it owns your connections, and does their work whenever your loop gives it a turn.
 ///

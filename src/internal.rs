@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use crate::clock::TestClock;
 pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
-pub use crate::engine::{DROP_TIME_MAX, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
+pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 use crate::error::RegisterError;
 use crate::host::{Host, Outbox};
 pub use crate::io::Backlog;
@@ -47,14 +47,14 @@ pub fn shorten_drain(engine: &mut Engine) {
     engine.shorten_drain();
 }
 
-/// Returns what has not reached its peer's machine yet. It lacks what libzmq has taken. This costs a system call for each connection.
+/// Returns what has not reached its peer's machine yet. This costs a system call for each connection.
 pub fn backlog(engine: &Engine) -> Backlog {
     engine.backlog()
 }
 
-/// Stops an engine with the wait of a drop, but passes the last events to a host.
-pub fn stop_for_good<H: Host + ?Sized>(engine: &mut Engine, mut host: &mut H) {
-    engine.stop_for_good(&mut host);
+/// Stops an engine with the wait of a drop, but for at most `time_max`, and passes the last events to a host.
+pub fn stop_for_good<H: Host + ?Sized>(engine: &mut Engine, time_max: Duration, mut host: &mut H) {
+    engine.stop_for_good(time_max, &mut host);
 }
 
 /// Does what [`Engine::unregister_sessions`] does, for an interface whose caller names the role.

@@ -8,8 +8,7 @@ mod patience;
 
 use std::time::Duration;
 
-pub use self::patience::DROP_TIME_MAX;
-use self::patience::Patience;
+use self::patience::{DROP_TIME_MAX, Patience};
 use super::Engine;
 use crate::clock::{ClockTime, RealTime};
 use crate::host::host_fn;
@@ -50,8 +49,8 @@ impl Engine {
     }
 
     /// Stops an engine that gets no more turns, and waits while its last records leave. That overrides the deadline of a
-    /// drain.
-    pub(crate) fn stop_for_good(&mut self, host: &mut dyn AnyHost) {
+    /// drain. `time_max` can only shorten the wait.
+    pub(crate) fn stop_for_good(&mut self, time_max: Duration, host: &mut dyn AnyHost) {
         let host_status = &self.core().host;
         let has_stopped = host_status.state == HostState::Stopped && host_status.undone.is_none();
         // After a panic no turn may run.
@@ -59,13 +58,13 @@ impl Engine {
             self.shorten_drain();
             return self.stop_briefly(host);
         }
-        let core = self.core();
-        let mut patience = Patience::begin(core.clock.now());
+        let (core, time) = (self.core(), time_max.clamp(CLOSE_LINGER, DROP_TIME_MAX));
+        let mut patience = Patience::begin(core.clock.now(), time);
         let mut next_look = Some(patience.first_look());
         core.host.is_dropped = true;
-        host_state::shorten_drain(core, core.clock_now().plus(DROP_TIME_MAX));
-        let until = self.begin_stop(DROP_TIME_MAX);
-        self.core.io.prolong_publishers(DROP_TIME_MAX);
+        host_state::shorten_drain(core, core.clock_now().plus(time));
+        let until = self.begin_stop(time);
+        self.core.io.prolong_publishers(time);
         while let Some(at) = next_look
             && self.turn_while_stopping(at, host)
         {
@@ -189,7 +188,7 @@ impl Drop for Engine {
     /// libzmq's threads at that time and ends.
     fn drop(&mut self) {
         #[expect(clippy::mut_mut, reason = "a reference to a host is the `AnyHost`")]
-        self.stop_for_good(&mut &mut host_fn(|_, _| {}));
+        self.stop_for_good(DROP_TIME_MAX, &mut &mut host_fn(|_, _| {}));
         self.close_sockets(CLOSING_TIME_MAX);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use wakeful as w;
-use wakeful::internal::{self, Backlog as Undelivered, DROP_TIME_MAX};
+use wakeful::internal::{self, Backlog as Undelivered};
 
 use crate::logs::{self, Line};
 use crate::state::{Backlog, State, now};
@@ -29,8 +29,8 @@ pub(crate) struct Progress {
     sessions: usize,
     /// When any of these last moved.
     moved_at: Option<Instant>,
-    /// Whether the wait has ended by itself, and has left the time for the wait of a drop.
-    has_time_left: bool,
+    /// If the wait has ended by itself, what it has left of its time-out.
+    time_left: Option<Duration>,
     /// The received messages that the close has given up.
     untaken: u64,
 }
@@ -88,8 +88,8 @@ impl Linger {
         let progress = &mut state.closing;
         progress.note(backlog, undelivered, sessions);
         let is_done = backlog.queued == 0 && backlog.pending == 0 && undelivered.is_empty() && sessions == 0;
-        progress.has_time_left =
-            is_done && self.timeout.is_none_or(|timeout| now() + DROP_TIME_MAX <= self.begun + timeout);
+        let time_left = |timeout: Duration| timeout.saturating_sub(now() - self.begun);
+        progress.time_left = (is_done && may_wait).then(|| self.timeout.map_or(Duration::MAX, time_left));
         if is_done {
             return Step::Done;
         }
@@ -118,8 +118,11 @@ impl Linger {
 /// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
 pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
     let progress = state.closing;
-    // A drop also waits for what the backlog does not show: replies in the kernel, and the queues of libzmq.
-    state.stop(if progress.has_time_left { internal::stop_for_good } else { w::Engine::stop });
+    // A drop also waits for what the backlog does not show, such as replies in the kernel.
+    state.stop(|engine, inbox| match progress.time_left {
+        Some(time) => internal::stop_for_good(engine, time, inbox),
+        None => engine.stop(inbox),
+    });
     let untaken = progress.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
     let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
     let (unhandled, dropped) =

@@ -205,7 +205,7 @@ impl State {
     }
 
     /// Stops the engine with the call `stop`. The requests that the program has not taken are declined first.
-    pub(crate) fn stop(&mut self, stop: fn(&mut w::Engine, &mut Inbox)) {
+    pub(crate) fn stop(&mut self, stop: impl FnOnce(&mut w::Engine, &mut Inbox)) {
         self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
         self.settle();
         stop(&mut self.engine, &mut self.inbox);

@@ -174,7 +174,7 @@ impl Drop for Driver {
             host.is_driven = false;
             host.causes.followers.clear();
             host.give_up_unread(engine);
-            stop_for_good(engine, &mut with_sessions(host, &mut self.sessions));
+            stop_for_good(engine, Duration::MAX, &mut with_sessions(host, &mut self.sessions));
             host.wake_lines();
         });
     }

@@ -7,7 +7,7 @@ use crate::io::{Backlog, CLOSE_LINGER};
 
 /// The most time that the last records get while an engine is dropped. With less, a slow peer would miss more of a burst.
 /// With more, a peer that trickles would hold up the end of a program for longer.
-pub const DROP_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const DROP_TIME_MAX: Duration = Duration::from_secs(5);
 /// A dropped engine gives up its last records when none has moved for this long. With less, a peer with a slow handler
 /// would seem frozen. With more, a frozen one would hold up the end of a program for longer.
 const STALL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -18,13 +18,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 /// The wait of one drop.
 pub(super) struct Patience {
     begun: RealTime,
+    time_max: Duration,
     /// The backlog at the last look, and since when it has been that.
     last: Option<(Backlog, RealTime)>,
 }
 
 impl Patience {
-    pub(super) fn begin(now: RealTime) -> Self {
-        Self { begun: now, last: None }
+    pub(super) fn begin(now: RealTime, time_max: Duration) -> Self {
+        Self { begun: now, time_max, last: None }
     }
 
     /// Returns a time just before the end of the linger time, for which the peers may confirm even if nothing is left to send.
@@ -39,7 +40,7 @@ impl Patience {
         self.last = Some((backlog, since));
         // It takes two looks, because libzmq's thread may be about to refill a socket that the peer has just emptied.
         let has_left = backlog.is_empty() && unchanged_since.is_some();
-        let end = since.plus(STALL_TIME_MAX).min(self.begun.plus(DROP_TIME_MAX));
+        let end = since.plus(STALL_TIME_MAX).min(self.begun.plus(self.time_max));
         (!has_left && now < end).then(|| now.plus(LOOK_INTERVAL).min(end))
     }
 }
@@ -51,7 +52,7 @@ mod tests {
     /// Returns how many milliseconds a drop waits, if `bytes_at` gives its backlog at each time.
     fn wait(bytes_at: impl Fn(u64) -> u64) -> u64 {
         let millis = |time: RealTime| time.since(RealTime::START).as_millis() as u64;
-        let mut patience = Patience::begin(RealTime::START);
+        let mut patience = Patience::begin(RealTime::START, DROP_TIME_MAX);
         let mut now = patience.first_look();
         while let Some(next) = patience.next_look(now, Backlog::of_bytes(bytes_at(millis(now)))) {
             now = next;
