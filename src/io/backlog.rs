@@ -12,6 +12,9 @@ pub struct Backlog {
     pub published: u64,
     /// How much of the oldest of those messages is written.
     pub published_written: u64,
+    /// Those of `bytes` that TCP holds for subscribers on libzmq. Unless it has heartbeats, such a subscriber writes nothing
+    /// that would reset a closed connection, so the kernel still delivers them after the process has ended.
+    pub bytes_to_libzmq: u64,
 }
 
 impl Backlog {
@@ -33,6 +36,7 @@ impl Add for Backlog {
             bytes: self.bytes + other.bytes,
             published: self.published + other.published,
             published_written: self.published_written + other.published_written,
+            bytes_to_libzmq: self.bytes_to_libzmq + other.bytes_to_libzmq,
         }
     }
 }

@@ -80,11 +80,11 @@ impl Linger {
         let backlog = state.backlog();
         let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
-        let undelivered = if may_wait && backlog.has_subscribers {
-            internal::backlog(&state.engine)
-        } else {
-            Undelivered::default()
-        };
+        // What the kernel can deliver by itself gets only the shorter wait of the drop that follows.
+        let undelivered = (may_wait && backlog.has_subscribers)
+            .then(|| internal::backlog(&state.engine))
+            .filter(|left| left.published > 0 || left.bytes > left.bytes_to_libzmq)
+            .unwrap_or_default();
         let progress = &mut state.closing;
         progress.note(backlog, undelivered, sessions);
         let is_done = backlog.queued == 0 && backlog.pending == 0 && undelivered.is_empty() && sessions == 0;

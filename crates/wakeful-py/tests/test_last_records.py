@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 import pytest
+import zmq
 from kit import ANY, Make, ending, line, program, until
 
 import wakeful as w
@@ -80,6 +81,22 @@ def test_a_subscriber_that_reads_in_steps_gets_everything(make: Make) -> None:
         until(reader, w.PublisherReady)
         print(file=process.stdin, flush=True)
         assert (handle_until_lost(reader, lambda handled: pauses.get(handled, 0)), ending(process)) == (900, (0, ""))
+
+
+def test_a_close_leaves_to_the_kernel_what_a_plain_subscriber_has_not_read() -> None:
+    body = f"""
+        print(engine.bind_publisher("feed", "{ANY}", report_subscribers=True))
+        next(event for event in engine if isinstance(event, w.Subscribers))
+        for _ in range(300):
+            engine.publish("feed", "front", bytes(1_000))
+    """
+    with zmq.Context() as context, context.socket(zmq.SUB) as reader, program(script("with", body)) as process:
+        reader.rcvhwm, reader.rcvbuf, reader.rcvtimeo = 1, 65_536, 20_000
+        reader.subscribe("front")
+        reader.connect(line(process))
+        status, log = ending(process)
+        assert status == 0 and "records still waited" not in log
+        assert [len(reader.recv_multipart()[1]) for _ in range(300)] == [1_000] * 300
 
 
 def test_a_close_gives_up_a_frozen_subscriber_although_beacons_go_on(make: Make) -> None:

@@ -39,6 +39,7 @@ impl Publisher {
                 bytes: stream.map_or(0, Stream::unread_in_unix_socket) as u64,
                 published: messages as u64,
                 published_written: written as u64,
+                bytes_to_libzmq: stream.map_or(0, Stream::undelivered) as u64,
             }
         };
         self.subscribers.iter().map(|(_, subscriber)| of_subscriber(subscriber)).sum()
