@@ -63,7 +63,10 @@ fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
 #[ignore = "computes long"]
 fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
     for (way, has_credit) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
-        let (server, at) = way.receiver();
+        // Without credit, each reply takes a frame of the queue.
+        let queue_frames_max = if has_credit { Config::default().queue_frames_max } else { 3_000 };
+        let (server, at) =
+            way.end(transport::engine(Config { queue_frames_max, ..Config::default() })).listening();
         let client = way.end(transport::builder(Config::default()).flow_control(has_credit).build().unwrap());
         let mut ends = ready([server, client.dialling(&[at])]);
         for round in 1..=3 {
