@@ -7,6 +7,9 @@ use wakeful_testkit::{Node, any, channel, rid};
 #[test]
 #[ignore = "needs a libzmq without CURVE"]
 fn without_curve_keys_are_refused_and_nothing_is_registered() {
+    wakeful_testkit::transport::only_libzmq(
+        "the direct transport refuses keys whether or not libzmq has CURVE",
+    );
     assert_eq!((KeyPair::generate().err(), zmq::has("curve")), (Some(KeyError::NoCurve), Some(false)));
     let zeroes = || KeyPair {
         public: wakeful::PublicKey::from_bytes([0; 32]),

@@ -32,6 +32,9 @@ impl File {
 #[test]
 #[ignore = "needs a libzmq without CURVE"]
 fn without_curve_a_node_with_keys_says_how_to_get_it() {
+    wakeful_testkit::transport::only_libzmq(
+        "the direct transport refuses keys whether or not libzmq has CURVE",
+    );
     let output = Command::new(binary()).arg("keys").output().unwrap();
     let [said, error] = [output.stdout, output.stderr].map(|said| String::from_utf8(said).unwrap());
     assert_eq!(output.status.code(), Some(1), "this test needs a libzmq without CURVE");
