@@ -180,7 +180,11 @@ impl Engine {
     /// It waits until all messages are confirmed, published records have reached the subscribers' machines, and the
     /// accepted sessions of each listener that has sent packets have ended. It gives up at Ctrl-C or after `timeout`,
     /// and without a time-out when nothing has moved for 5 s, or for 15 s while published records wait. Meanwhile it
-    /// discards what arrives, and tells the senders so. libzmq hides its queues of published records, which get 2 s.
+    /// discards what arrives, and tells the senders so.
+    ///
+    /// Two things get only the wait of a dropped engine, which is up to 5 s, or 2 s without progress: the queues of a
+    /// publisher on libzmq, and, without a time-out, what TCP already holds for a subscriber that is not on the direct
+    /// transport. The kernel goes on sending the latter, unless that subscriber writes.
     ///
     /// Returns the final value of `unconfirmed`. It logs a warning about those messages, and about received
     /// messages that the program never took.

@@ -20,7 +20,7 @@ const SLICE: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     backlog: Backlog,
-    /// What has not reached its peer's machine, if the engine has subscribers. They confirm nothing, so only TCP's
+    /// What the close still waits to see reach its peer's machine, if the engine has subscribers. They confirm nothing, so only TCP's
     /// acknowledgements show that they read, and that they have all.
     undelivered: Undelivered,
     /// The fewest undelivered bytes since the backlog last moved.
@@ -80,10 +80,10 @@ impl Linger {
         let backlog = state.backlog();
         let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
-        // What the kernel can deliver by itself gets only the shorter wait of the drop that follows.
+        // Without a time-out, what the kernel can deliver by itself gets only the shorter wait of the drop that follows.
         let undelivered = (may_wait && backlog.has_subscribers)
             .then(|| internal::backlog(&state.engine))
-            .filter(|left| left.published > 0 || left.bytes > left.bytes_to_libzmq)
+            .filter(|left| self.timeout.is_some() || left.published > 0 || left.bytes > left.bytes_to_libzmq)
             .unwrap_or_default();
         let progress = &mut state.closing;
         progress.note(backlog, undelivered, sessions);
