@@ -3,7 +3,7 @@
 use std::iter::Sum;
 use std::ops::Add;
 
-/// The output that would be lost if the process ended now. It changes whenever a byte leaves.
+/// The output that could be lost if the process ended now. It changes whenever a byte leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.
@@ -12,8 +12,8 @@ pub struct Backlog {
     pub published: u64,
     /// How much of the oldest of those messages is written.
     pub published_written: u64,
-    /// Those of `bytes` that TCP holds for subscribers on libzmq. Unless it has heartbeats, such a subscriber writes nothing
-    /// that would reset a closed connection, so the kernel still delivers them after the process has ended.
+    /// Those of `bytes` that TCP holds for subscribers on libzmq, or foreign ones. Only a heartbeat or a change of filters
+    /// would make such a subscriber reset a closed connection, so the kernel usually delivers them after the process has ended.
     pub bytes_to_libzmq: u64,
 }
 
@@ -22,7 +22,7 @@ impl Backlog {
         Self { bytes, ..Self::default() }
     }
 
-    /// Returns whether nothing would be lost.
+    /// Returns whether nothing is left.
     pub fn is_empty(self) -> bool {
         self.bytes == 0 && self.published == 0
     }
