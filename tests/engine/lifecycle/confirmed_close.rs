@@ -63,11 +63,11 @@ fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
 #[ignore = "computes long"]
 fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
     for (way, has_credit) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
-        // Without credit, each reply takes a frame of the queue.
+        // Without credit, each request and reply takes a frame of its queue.
         let queue_frames_max = if has_credit { Config::default().queue_frames_max } else { 3_000 };
-        let (server, at) =
-            way.end(transport::engine(Config { queue_frames_max, ..Config::default() })).listening();
-        let client = way.end(transport::builder(Config::default()).flow_control(has_credit).build().unwrap());
+        let builder = || transport::builder(Config { queue_frames_max, ..Config::default() });
+        let (server, at) = way.end(builder().build().unwrap()).listening();
+        let client = way.end(builder().flow_control(has_credit).build().unwrap());
         let mut ends = ready([server, client.dialling(&[at])]);
         for round in 1..=3 {
             ends[1].ask(1_000);
