@@ -46,6 +46,7 @@ fn a_reply_that_came_in_time_counts_although_the_host_turns_late() {
     server.echoes(|| {
         next!(client, OwnedEvent::Ready { .. } => ());
         client.engine.request(&channel(), &[b"first"], PATIENCE).unwrap();
+        client.engine.flush();
         // A second poll comes between the wake-up and its read.
         for _ in 0..2 {
             thread::sleep(Duration::from_millis(300));
@@ -54,6 +55,7 @@ fn a_reply_that_came_in_time_counts_although_the_host_turns_late() {
         thread::sleep(Duration::from_millis(10));
         next!(client, OwnedEvent::Replied { .. } => ());
         client.engine.request(&channel(), &[b"second"], TIMEOUT).unwrap();
+        client.engine.flush();
         thread::sleep(TIMEOUT + Duration::from_millis(100));
         client.turn();
         let end = next!(client, end @ (OwnedEvent::Replied { .. } | OwnedEvent::Unanswered { .. }) => end);
@@ -81,8 +83,10 @@ fn a_reply_that_came_in_time_counts_although_a_crowd_of_sockets_has_closed() {
     // Without a strict budget, this one call closes them all.
     client.engine.unregister_sessions(&channel()).unwrap();
     client.engine.request(&channel(), &[b"question"], TIMEOUT).unwrap();
+    client.engine.flush();
     let token = next!(server, OwnedEvent::Request { token, .. } => token);
     server.engine.reply(token, &[b"answer"]).unwrap();
+    server.engine.flush();
     thread::sleep(TIMEOUT);
     client.turn();
     let end = next!(client, end @ (OwnedEvent::Replied { .. } | OwnedEvent::Unanswered { .. }) => end);
