@@ -60,19 +60,19 @@ impl Engine {
         }
         let (core, time) = (self.core(), time_max.clamp(CLOSE_LINGER, DROP_TIME_MAX));
         let mut patience = Patience::begin(core.clock.now(), time);
-        let mut next_look = Some(patience.first_look());
+        let mut next_sample = Some(patience.first_sample());
         core.host.is_dropped = true;
         host_state::shorten_drain(core, core.clock_now().plus(time));
         let until = self.begin_stop(time);
         self.core.io.prolong_publishers(time);
-        while let Some(at) = next_look
+        while let Some(at) = next_sample
             && self.turn_while_stopping(at, host)
         {
-            next_look = patience.next_look(self.core.clock.now(), backlog(&self.core));
+            next_sample = patience.next_sample(self.core.clock.now(), backlog(&self.core));
         }
         let left = backlog(&self.core);
         // A stop that has ended by itself has every confirmation. Only its own notices may still lack TCP's acknowledgement.
-        let has_given_up = next_look.is_none() && !left.is_empty();
+        let has_given_up = next_sample.is_none() && !left.is_empty();
         self.shorten_drain();
         self.end_stop(until, host);
         if has_given_up {
@@ -159,12 +159,13 @@ fn warn_of(Backlog { bytes, published, .. }: Backlog) {
     let warn = |line| logs::write(About::Host, Level::Warn, line);
     if published == 0 {
         warn(anonymous!(
-            "a slow peer may miss the last {} bytes or more of this engine; drain it to wait longer",
+            "the engine has ended before {} bytes or more had reached slow peers; a drain can wait longer",
             bytes
         ));
     } else {
         warn(anonymous!(
-            "slow peers miss {} queued messages of this engine's publishers, and perhaps {} more bytes; drain it to wait longer",
+            "the engine has ended before {} queued messages of its publishers, and {} further bytes, had reached slow peers; \
+             a drain can wait longer",
             published,
             bytes
         ));
@@ -177,7 +178,7 @@ impl Drop for Engine {
     ///
     /// The drop waits for up to 200 ms for the peers to confirm. Beyond that, it waits only while bytes are in the engine's
     /// queues, or are not acknowledged by TCP. It gives up after 2 s in which no byte has moved, and after 5 s in all, with a
-    /// warning that counts what is left. Closing the sockets can take another 200 ms. Only a [drain](Engine::drain) waits
+    /// warning that counts what is left. Closing the sockets can take another 300 ms. Only a [drain](Engine::drain) waits
     /// until the peers have handled everything.
     ///
     /// It does not wait for slow peers during a panic, nor after [`Engine::stop`]. So a thread that must not block for long

@@ -3,7 +3,8 @@
 use std::iter::Sum;
 use std::ops::Add;
 
-/// The output that could be lost if the process ended now. It changes whenever a byte leaves.
+/// The output that could be lost if the process ended now. A change shows that bytes move. On libzmq they can also move
+/// without one, if its thread refills a socket to the same level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.

@@ -156,7 +156,8 @@ pub(crate) enum SocketEvent {
     /// The connection of a dialled socket is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
     /// addressed.
     Connected,
-    /// A listening socket of libzmq accepted a connection. ZeroMQ's own handshake is still to come.
+    /// A listening socket of libzmq accepted a connection. ZeroMQ's own handshake is still to come. A monitor also names the
+    /// descriptor of a dial in this way, but `libzmq` does not pass that on.
     Accepted {
         /// The connection's file descriptor. The kernel may reuse the number as soon as the connection is
         /// closed.

@@ -58,7 +58,7 @@ fn the_line_of_a_ready_publisher_says_if_the_subscriber_has_no_filter() {
 #[test]
 fn a_drop_that_gives_up_its_last_records_says_how_many_were_left() {
     transport::pin(Transport::Direct);
-    for (records, expected) in [(1, None), (3, Some("slow peers miss 3 queued messages"))] {
+    for (records, expected) in [(1, None), (3, Some("has ended before 3 queued messages"))] {
         let (mut source, _frozen) = fanout(Node::new(), publisher(), subscriber().filter(b""));
         read(LevelFilter::Warn);
         // A Unix socket takes less than one of the large records.

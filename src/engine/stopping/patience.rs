@@ -13,13 +13,13 @@ pub(super) const DROP_TIME_MAX: Duration = Duration::from_secs(5);
 const STALL_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often the backlog is measured, which takes a system call for each connection. No event tells that TCP has had its
 /// acknowledgement, so with more the drop would return later.
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The wait of one drop.
 pub(super) struct Patience {
     begun: RealTime,
     time_max: Duration,
-    /// The backlog at the last look, and since when it has been that.
+    /// The backlog at the last sample, and since when it has been that.
     last: Option<(Backlog, RealTime)>,
 }
 
@@ -29,19 +29,19 @@ impl Patience {
     }
 
     /// Returns a time just before the end of the linger time, for which the peers may confirm even if nothing is left to send.
-    pub(super) fn first_look(&self) -> RealTime {
-        self.begun.plus(CLOSE_LINGER - LOOK_INTERVAL)
+    pub(super) fn first_sample(&self) -> RealTime {
+        self.begun.plus(CLOSE_LINGER - SAMPLE_INTERVAL)
     }
 
-    /// Notes the backlog at `now`. Returns when to look again, or `None` if the wait is over.
-    pub(super) fn next_look(&mut self, now: RealTime, backlog: Backlog) -> Option<RealTime> {
+    /// Notes the backlog at `now`. Returns when the next sample is due, or `None` if the wait is over.
+    pub(super) fn next_sample(&mut self, now: RealTime, backlog: Backlog) -> Option<RealTime> {
         let unchanged_since = self.last.filter(|(last, _)| *last == backlog).map(|(_, since)| since);
         let since = unchanged_since.unwrap_or(now);
         self.last = Some((backlog, since));
-        // It takes two looks, because libzmq's thread may be about to refill a socket that the peer has just emptied.
+        // It takes two samples, because libzmq's thread may be about to refill a socket that the peer has just emptied.
         let has_left = backlog.is_empty() && unchanged_since.is_some();
         let end = since.plus(STALL_TIME_MAX).min(self.begun.plus(self.time_max));
-        (!has_left && now < end).then(|| now.plus(LOOK_INTERVAL).min(end))
+        (!has_left && now < end).then(|| now.plus(SAMPLE_INTERVAL).min(end))
     }
 }
 
@@ -53,8 +53,8 @@ mod tests {
     fn wait(bytes_at: impl Fn(u64) -> u64) -> u64 {
         let millis = |time: RealTime| time.since(RealTime::START).as_millis() as u64;
         let mut patience = Patience::begin(RealTime::START, DROP_TIME_MAX);
-        let mut now = patience.first_look();
-        while let Some(next) = patience.next_look(now, Backlog::of_bytes(bytes_at(millis(now)))) {
+        let mut now = patience.first_sample();
+        while let Some(next) = patience.next_sample(now, Backlog::of_bytes(bytes_at(millis(now)))) {
             now = next;
         }
         millis(now)

@@ -337,16 +337,24 @@ fn the_drain_of_a_registration_ends_with_that_registration() {
     });
 }
 
+/// Returns a publisher, its ready subscriber, which nobody turns, and their channel.
+async fn feed_to_an_idle_engine(
+    transport: Transport,
+) -> (wakeful_tokio::Handle, wakeful::Engine, wakeful::ChannelName) {
+    let (source, mut sink, frames) = (start(transport), engine(transport), channel("frames"));
+    let bound =
+        source.with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
+    let at = Endpoint::try_from(&bound.unwrap()).unwrap();
+    sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+    let mut inbox = Inbox::default();
+    until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+    (source, sink, frames)
+}
+
 #[test]
 fn the_published_records_of_a_dropped_handle_reach_a_late_subscriber() {
     everywhere(async |transport| {
-        let (source, mut sink, frames) = (start(transport), engine(transport), channel("frames"));
-        let bound = source
-            .with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
-        let at = Endpoint::try_from(&bound.unwrap()).unwrap();
-        sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
-        let mut inbox = Inbox::default();
-        until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+        let (source, sink, frames) = feed_to_an_idle_engine(transport).await;
         for _ in 0..10 {
             source.publish(&frames, b"t", &[&vec![7; 1 << 20]]).await.unwrap();
         }
@@ -367,21 +375,14 @@ fn a_runtime_that_shuts_down_waits_for_the_records_of_a_slow_subscriber() {
     {
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();
         let received = runtime.block_on(async {
-            let (source, mut sink, frames) =
-                (start(Transport::Direct), engine(Transport::Direct), channel("frames"));
-            let bound = source
-                .with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
-            let at = Endpoint::try_from(&bound.unwrap()).unwrap();
-            sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
-            let mut inbox = Inbox::default();
-            until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+            let (source, mut sink, frames) = feed_to_an_idle_engine(Transport::Direct).await;
             for _ in 0..30 {
                 source.publish(&frames, b"t", &[&vec![7; 1 << 20]]).await.unwrap();
             }
             std::thread::spawn(move || {
                 // That is longer than the linger time of a stop.
                 std::thread::sleep(Duration::from_millis(500));
-                let mut records = 0;
+                let (mut inbox, mut records) = (Inbox::default(), 0);
                 loop {
                     match inbox.pop() {
                         Some(OwnedEvent::Published { .. }) => records += 1,
