@@ -41,7 +41,10 @@ fn a_drain_waits_for_open_requests_and_queued_messages_and_then_the_streams_end(
 #[test]
 fn a_drain_without_time_counts_what_is_left() {
     everywhere(async |transport| {
-        let (server, client, work) = pair(transport);
+        // The decline cannot wait for room, and the handshake alone may still fill a cramped queue of libzmq.
+        let server = wakeful_tokio::spawn(builder(transport).build().unwrap()).unwrap();
+        let (client, work) = (start(transport), channel("work"));
+        connect(&client, &work, "client", serve(&server, &work));
         let (mut requests, mut messages) = (server.requests(&work), server.messages(&work));
         client.send(&work, &[b"queued"]).await.unwrap();
         let mut taken = pin!(client.request(&work, &[b"taken"], LONG));
