@@ -5,13 +5,13 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::gaps::Gap;
-use super::subscriber::Subscriber;
+use super::subscription::Subscription;
 use crate::clock::WatchTime;
 use crate::wire::numbered::{COUNTS_MAX, ChangeId};
 
 /// The surroundings of a feed, for one call.
 pub(crate) struct Context<'a> {
-    pub(crate) subscriber: &'a mut Subscriber,
+    pub(crate) subscriber: &'a mut Subscription,
     pub(crate) effects: &'a mut Effects,
     /// Whether the publisher is ready, and has not disconnected.
     pub(crate) is_live: bool,

@@ -36,7 +36,7 @@ use super::conflation::{Conflation, Record};
 use super::effects::{Context, Effect, Effects};
 use super::gaps::{Novelty, Topics};
 use super::publisher_info::PublisherInfo;
-use super::subscriber::{Path, RunIx, Settings, Subscriber};
+use super::subscription::{Path, RunIx, Settings, Subscription};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::wire::numbered::{self, ChangeId, Content, EnvelopeError};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
@@ -55,7 +55,7 @@ pub(crate) struct Frame<'a> {
 
 /// What a valid frame is.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Kind<'a> {
+pub(crate) enum FrameKind<'a> {
     Beacon,
     /// The one record of a classic frame.
     Record,
@@ -231,7 +231,11 @@ impl<R: Record> Feed<R> {
 
     /// Checks a frame, and returns what it is. The first envelope sets the feed's run, and all later ones must name the same.
     #[inline]
-    pub(crate) fn on_frame<'a>(&mut self, cx: &mut Context<'_>, frame: Frame<'a>) -> Result<Kind<'a>, Fault> {
+    pub(crate) fn on_frame<'a>(
+        &mut self,
+        cx: &mut Context<'_>,
+        frame: Frame<'a>,
+    ) -> Result<FrameKind<'a>, Fault> {
         let Settings { channel, bytes_max, .. } = *cx.subscriber.settings();
         if let Some(drain) = &mut self.drain {
             drain.note_frame(frame.topic, cx.now);
@@ -245,10 +249,10 @@ impl<R: Record> Feed<R> {
         }
         let envelope = match (channel, class, frame.first_part) {
             (None, ..) if bytes_max != 0 && frame.bytes > bytes_max => return Err(Fault::Malformed),
-            (None, FanoutRecord::Application, _) => return Ok(Kind::Record),
-            (None, ..) => return Ok(Kind::Beacon),
+            (None, FanoutRecord::Application, _) => return Ok(FrameKind::Record),
+            (None, ..) => return Ok(FrameKind::Beacon),
             // A numbered publisher sends its counts before each beacon, so its run is known by now.
-            (Some(_), FanoutRecord::Beacon, _) if self.run.is_some() => return Ok(Kind::Beacon),
+            (Some(_), FanoutRecord::Beacon, _) if self.run.is_some() => return Ok(FrameKind::Beacon),
             (Some(_), FanoutRecord::Application, Some(envelope)) if frame.parts == 1 => envelope,
             (Some(_), ..) => return Err(Fault::NotNumbered),
         };
@@ -256,7 +260,7 @@ impl<R: Record> Feed<R> {
             Err(EnvelopeError::NotNumbered) => Err(Fault::NotNumbered),
             Ok((source, _)) if Some(source.channel) != channel => Err(Fault::OtherChannel),
             Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => {
-                Ok(Kind::Envelope(content))
+                Ok(FrameKind::Envelope(content))
             }
             Ok(_) | Err(EnvelopeError::Malformed) => Err(Fault::Malformed),
         }
@@ -316,11 +320,11 @@ impl<R: Record> Feed<R> {
     }
 
     /// Returns its run, if this is the active feed. Only an envelope can change that.
-    pub(crate) fn active_run(&self, subscriber: &Subscriber) -> Option<RunIx> {
+    pub(crate) fn active_run(&self, subscriber: &Subscription) -> Option<RunIx> {
         subscriber.index_on(self.run?, self.path)
     }
 
-    fn active_topics<'a>(&self, subscriber: &'a mut Subscriber) -> Option<&'a mut Topics> {
+    fn active_topics<'a>(&self, subscriber: &'a mut Subscription) -> Option<&'a mut Topics> {
         self.active_run(subscriber).map(|run| subscriber.topics(run))
     }
 
@@ -373,7 +377,7 @@ impl<R: Record> Feed<R> {
     /// [stand by](Self::stand_by). Otherwise it must [take over](Self::take_over).
     pub(crate) fn claim_run(
         &self,
-        subscriber: &mut Subscriber,
+        subscriber: &mut Subscription,
         now: WatchTime,
         is_up: impl Fn(Path) -> bool,
     ) -> Option<Path> {
@@ -422,7 +426,7 @@ impl<R: Record> Feed<R> {
     }
 
     /// Ends the pause, if there is one. Its time is no silence that would let a standby take over.
-    pub(crate) fn end_pause(&mut self, subscriber: &mut Subscriber, now: WatchTime) -> Option<Pause> {
+    pub(crate) fn end_pause(&mut self, subscriber: &mut Subscription, now: WatchTime) -> Option<Pause> {
         let pause = self.pause.take()?;
         if let Some(run) = self.run {
             subscriber.excuse(run, self.path, pause.since..now);

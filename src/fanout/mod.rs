@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `subscriber` | what all connections of a subscriber share: its filters, and the runs of its publishers |
+//! | `subscription` | what all connections of a subscriber share: its filters, and the runs of its publishers |
 //! | `filters` | matches a topic against those filters |
 //! | `feed` | one connection: checks its frames, follows its markers, and drains it |
 //! | `effects` | what a feed asks the engine to do |
@@ -47,7 +47,7 @@ mod pages;
 mod publisher_info;
 mod queue;
 mod store;
-mod subscriber;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod topic_index;
@@ -58,7 +58,7 @@ pub(crate) use self::by_topic::ByTopic;
 pub(crate) use self::conflation::{Conflation, Place, Record};
 pub(crate) use self::effects::{Context, Effect, Effects};
 pub(crate) use self::feed::{
-    Batch, Fault, Feed, Frame, Kind, Pause, Review, STREAM_QUIET, Step, StreamPosition,
+    Batch, Fault, Feed, Frame, FrameKind, Pause, Review, STREAM_QUIET, Step, StreamPosition,
 };
 pub(crate) use self::gaps::{Gap, Novelty};
 pub(crate) use self::names::{Name, Names, TopicTexts};
@@ -66,7 +66,7 @@ pub(crate) use self::pacing::{Absence, Action};
 pub use self::publisher_info::PublisherInfo;
 pub(crate) use self::queue::{Fate, Offer, Pace, Queue, ROUND_BYTES_MAX};
 pub(crate) use self::store::{Contents, Store, Version};
-pub(crate) use self::subscriber::{Path, RunIx, Settings, Subscriber};
+pub(crate) use self::subscription::{Path, RunIx, Settings, Subscription};
 pub(crate) use self::total::Total;
 
 /// Passes on the result of a look-up that only a bug can make fail. A debug build panics then, so that the tests and the simulator find

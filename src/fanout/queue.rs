@@ -23,21 +23,22 @@
 //! size and still has room for those behind it.
 
 mod cut;
+mod entries;
 mod room;
 mod round;
 mod stall;
 
-use std::collections::VecDeque;
 use std::mem;
 
 use self::cut::Cut;
+use self::entries::{Entries, Position};
 use self::room::Room;
 use self::round::Round;
 pub(crate) use self::round::{Pace, ROUND_BYTES_MAX};
 use self::stall::Stall;
 use super::bound::{Bound, Unit};
 use super::names::{LISTED_BYTES, Name};
-use super::store::{Contents, Kind, Store, Version};
+use super::store::{Contents, EntryKind, Store, Version};
 use super::sure;
 use super::topic_index::TopicIndex;
 use crate::collections::pool::Pool;
@@ -83,75 +84,19 @@ pub(crate) enum Fate {
     Dropped,
 }
 
-/// The sums over the messages of a queue.
-#[derive(Default)]
-struct Sums {
-    weight: usize,
-    /// The weight of the control messages.
-    controls: usize,
-    /// The weight of the messages of `try_publish`.
-    lossless: usize,
-    /// How many of the host's records the messages carry.
-    records: u64,
-    /// How many entries are names.
-    names: usize,
-}
-
-impl Sums {
-    #[inline]
-    fn of(key: u32, store: &Store) -> Self {
-        let weight = store.weight(key);
-        let sums = Self { weight, records: store.records(key).into(), ..Self::default() };
-        match store.kind(key) {
-            Kind::Droppable | Kind::Retained => sums,
-            Kind::Lossless => Self { lossless: weight, ..sums },
-            Kind::Control => Self { controls: weight, ..sums },
-            Kind::NameList | Kind::Names => Self { names: 1, ..Self::default() },
-        }
-    }
-
-    #[inline]
-    fn add(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
-        self.weight += weight;
-        self.controls += controls;
-        self.lossless += lossless;
-        self.records += records;
-        self.names += names;
-    }
-
-    #[inline]
-    fn remove(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
-        self.weight -= weight;
-        self.controls -= controls;
-        self.lossless -= lossless;
-        self.records -= records;
-        self.names -= names;
-    }
-}
-
 #[derive(Default)]
 pub(crate) struct Queue {
-    /// The store keys of the messages. Each holds a reference.
-    entries: VecDeque<u32>,
-    sums: Sums,
-    /// How many bytes at the front the link has taken. Under TLS they can span several messages.
-    written: usize,
+    entries: Entries,
     /// Whether a queue in bytes has overflowed, and is not half empty again.
     is_dropping: bool,
     /// Whether the last message has found no room, so that its continuation finds none.
     lacked_room: bool,
+    /// The position behind the last marker.
+    marker_end: Position,
     room: Room,
-    /// Whether the queue keeps some room for `try_publish`.
-    has_reserve: bool,
     round: Round,
-    /// The queue's weight behind the last replayed message. It is 0 if the queue has since lacked room, or been empty.
-    weight_after_round: usize,
     stall: Stall,
     cut: Cut,
-    /// How many entries must leave until the queue holds no marker.
-    marker_ahead: usize,
     /// Set under `keep_latest`.
     topics: Option<Box<TopicIndex>>,
 }
@@ -163,33 +108,36 @@ impl Queue {
 
     /// Returns how many messages count against the bound.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len() - self.sums.names
+        self.entries.keys().len() - self.entries.sums().names
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.keys().is_empty()
     }
 
     /// Returns the messages up to the first list of names, the oldest first.
     pub(crate) fn messages<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
-        self.entries.iter().map_while(|key| (store.kind(*key) != Kind::NameList).then(|| store.get(*key)))
+        self.entries
+            .keys()
+            .iter()
+            .map_while(|key| (store.kind(*key) != EntryKind::NameList).then(|| store.get(*key)))
     }
 
     /// Under `keep_latest`, returns whether the oldest message is the only one of `topic`.
     pub(crate) fn is_oldest_of_its_own(&self, topic: &[u8]) -> bool {
-        self.topics.as_ref().is_some_and(|it| it.position_of(topic, self.entries.len()) == Some(0))
+        self.topics.as_ref().is_some_and(|it| it.position_of(topic, self.entries.keys().len()) == Some(0))
     }
 
     pub(crate) fn holds_marker(&self) -> bool {
-        self.marker_ahead > 0
+        self.entries.ahead_of(self.marker_end) > 0
     }
 
     #[inline]
     fn load(&self, store: &Store) -> usize {
-        let first_bytes = self.entries.front().map_or(0, |first| store.bytes(*first));
+        let first_bytes = self.entries.keys().front().map_or(0, |first| store.bytes(*first));
         let first_excess = store.unit().weigh(0, first_bytes.saturating_sub(store.bound.weight_max / 2));
-        self.sums.weight.saturating_sub(first_excess) + self.reserved(store.bound)
+        self.entries.sums().weight.saturating_sub(first_excess) + self.reserved(store.bound)
     }
 
     /// Returns whether the queue may lack room for further messages of this weight.
@@ -205,27 +153,30 @@ impl Queue {
         if contents.is_continuation {
             !self.lacked_room
         } else if contents.records == 0 {
-            self.sums.controls < controls_max && (unit == Unit::Bytes || is_below_bound())
+            self.entries.sums().controls < controls_max && (unit == Unit::Bytes || is_below_bound())
         } else {
             !self.is_dropping && is_below_bound()
         }
     }
 
-    /// Takes a published message, or drops it. [`Queue::review_room`] must follow the last offer.
+    /// Takes a published message, or drops it.
     #[inline]
     pub(crate) fn offer(&mut self, offer: Offer<'_>, store: &mut Store, pool: &mut Pool) -> Fate {
         let Offer { message, contents, written, .. } = offer;
         let has_room = self.has_room_for(contents, store);
         self.lacked_room = !has_room;
-        let replaceable =
-            self.topics.as_ref().and_then(|it| it.find(message, &self.entries, store, self.written));
-        if let Some(position) = replaceable {
-            let key = offer.share(store, pool);
-            Fate::Replaced { records: self.replace(position, key, store, pool) }
+        let replaceable = self
+            .topics
+            .as_ref()
+            .and_then(|it| it.find(message, self.entries.keys(), store, self.entries.written()));
+        self.room.note_offer(contents, message.len(), store);
+        let fate = if let Some(index) = replaceable {
+            let (key, records) = (offer.share(store, pool), store.records(self.entries.keys()[index]));
+            self.entries.replace(index, key, store, pool);
+            Fate::Replaced { records }
         } else if has_room || contents.is_lossless || written > 0 {
             let key = offer.share(store, pool);
-            self.append(key, store);
-            self.written += written;
+            self.append(key, written, store);
             self.stall.note_queued(store.weight(key), store);
             if self.has_stalled(store) {
                 store.pin(key);
@@ -233,52 +184,36 @@ impl Queue {
             Fate::Appended
         } else {
             self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
-            self.weight_after_round = 0;
+            self.round.note_lack_of_room();
             Fate::Dropped
-        }
+        };
+        self.review(store);
+        fate
     }
 
     /// Appends a control message that is for this subscriber alone, even to a full queue.
     pub(crate) fn push_control(&mut self, message: Vec<u8>, store: &mut Store) {
-        let key = store.adopt(message, Kind::Control);
-        self.append(key, store);
+        let key = store.adopt(message, EntryKind::Control);
+        self.append(key, 0, store);
+        self.review(store);
     }
 
     /// Notes that the queue ends with a marker. Nothing before it may be cut from now on.
     pub(crate) fn note_marker(&mut self) {
         self.end_cut();
-        self.marker_ahead = self.entries.len();
+        self.marker_end = self.entries.end();
     }
 
     /// Puts a name in the place of the message that was just dropped.
     pub(crate) fn push_name(&mut self, name: Name, store: &mut Store, pool: &mut Pool) {
-        if let Some(list) = self.list_name(name, self.entries.len(), store, pool) {
-            self.append(list, store);
+        if let Some(list) = list_name(name, self.entries.keys().back().copied(), store, pool) {
+            self.append(list, 0, store);
         }
-    }
-
-    /// Adds a name to the list in front of `position`. If there is none with room, returns a new list for that position.
-    fn list_name(&self, name: Name, position: usize, store: &mut Store, pool: &mut Pool) -> Option<u32> {
-        let previous = position.checked_sub(1).and_then(|at| store.name_list(self.entries[at]));
-        let follows_list = previous.is_some();
-        if let Some(list) = previous.filter(|list| list.len() < DROPPED_MAX * LISTED_BYTES) {
-            list.extend_from_slice(&name.to_listed());
-            return None;
-        }
-        // A list that follows a full one is likely to fill up too.
-        let mut list = pool.take_exact(if follows_list { DROPPED_MAX * LISTED_BYTES } else { LISTED_BYTES });
-        list.extend_from_slice(&name.to_listed());
-        Some(store.adopt(list, Kind::NameList))
     }
 
     /// Returns the entries that the link has taken, in whole or in part.
     pub(super) fn begun<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = u32> + 'a {
-        let mut offset = 0;
-        self.entries.iter().copied().take_while(move |key| {
-            let begins_at = offset;
-            offset += store.bytes(*key);
-            begins_at < self.written
-        })
+        self.entries.begun(store)
     }
 
     /// Turns a list of names into a message by `emit`, if the link has taken all before it. Returns whether there was one.
@@ -289,49 +224,38 @@ impl Queue {
         pool: &mut Pool,
         emit: impl FnOnce(&[u8], &mut Pool) -> Vec<u8>,
     ) -> bool {
-        if self.sums.names == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
+        if self.entries.sums().names == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
             return false;
         }
         let position = self.begun(store).count();
-        let Some(&list) = sure(self.entries.get(position)) else { return false };
+        let Some(&list) = sure(self.entries.keys().get(position)) else { return false };
         let message = emit(store.get(list), pool);
-        self.entries[position] = store.adopt(message, Kind::Names);
-        store.release(list, pool);
+        let key = store.adopt(message, EntryKind::Names);
+        self.entries.replace(position, key, store, pool);
         true
     }
 
     /// Appends a message, and takes over one reference. This is the only way to lengthen the queue, because `topics`
     /// derives positions from the number of appended messages.
     #[inline]
-    fn append(&mut self, key: u32, store: &Store) {
+    fn append(&mut self, key: u32, written: usize, store: &Store) {
         if let Some(topics) = &mut self.topics {
             let topic = (store.records(key) > 0).then(|| zmtp::head_of(store.get(key)));
-            topics.add(topic, self.entries.len());
+            topics.add(topic, self.entries.keys().len());
         }
-        self.sums.add(key, store);
-        self.entries.push_back(key);
-    }
-
-    /// Puts a message in the place of another. Returns how many records that one had.
-    fn replace(&mut self, position: usize, key: u32, store: &mut Store, pool: &mut Pool) -> u32 {
-        let old = mem::replace(&mut self.entries[position], key);
-        let records = store.records(old);
-        self.sums.add(key, store);
-        self.sums.remove(old, store);
-        store.release(old, pool);
-        records
+        self.entries.push(key, written, store);
     }
 
     /// Returns a value that changes whenever [`Queue::advance`] makes progress.
     pub(crate) fn position(&self) -> (usize, usize) {
-        (self.entries.len(), self.written)
+        (self.entries.keys().len(), self.entries.written())
     }
 
     /// Returns the bytes that the link has not taken yet, with one slice for each message. They end in front of a list
     /// of names, which [`Queue::encode_names`] must turn into a message first.
     #[inline]
     pub(crate) fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
-        let mut to_skip = self.written;
+        let mut to_skip = self.entries.written();
         self.messages(store).map(move |bytes| {
             let from = to_skip.min(bytes.len());
             to_skip -= from;
@@ -339,39 +263,25 @@ impl Queue {
         })
     }
 
-    /// Notes that the link has taken `written` more bytes, and removes the messages that its socket has in full. The
-    /// socket lacks the last `held_by_tls` bytes. Those are lost if the link ends, so their messages stay, and can still be
-    /// counted as dropped. [`Queue::review_room`] must follow.
+    /// Notes that the link has taken `written` more bytes, of which its socket lacks the last `held_by_tls`.
     #[inline]
     pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
-        self.written += written;
+        self.entries.advance(written, held_by_tls, store, pool);
         self.stall.note_written(written);
-        while let Some(&first) = self.entries.front() {
-            let bytes = store.bytes(first);
-            if self.written < bytes + held_by_tls {
-                return;
-            }
-            self.written -= bytes;
-            self.sums.remove(first, store);
-            self.round.advance();
-            self.marker_ahead = self.marker_ahead.saturating_sub(1);
-            self.cut.kept = self.cut.kept.saturating_sub(1);
-            self.entries.pop_front();
-            store.release(first, pool);
+        self.round.follow(&self.entries);
+        if self.is_empty() {
+            (self.lacked_room, self.stall, self.cut) = Default::default();
         }
-        self.written = 0;
-        self.lacked_room = false;
-        self.weight_after_round = 0;
-        self.stall = Stall::default();
-        self.cut = Cut::default();
+        self.review(store);
     }
 
-    /// Ends a stretch of drops if the queue is half empty, and no cut is under way.
+    /// Applies the hystereses. Each method that changes the queue's weight ends with this.
     #[inline]
-    fn review_dropping(&mut self, store: &Store) {
+    fn review(&mut self, store: &mut Store) {
         if self.is_dropping && !self.cut.is_under_way && self.load(store) <= store.bound.weight_max / 2 {
             self.stop_dropping();
         }
+        self.review_room(store);
     }
 
     /// Lets a queue take records again.
@@ -381,11 +291,24 @@ impl Queue {
     }
 
     /// Empties the queue of a link that can carry nothing more, and returns how many records that drops. The store frees
-    /// the messages later. [`Queue::review_room`] must follow.
+    /// the messages later.
     pub(crate) fn abandon(&mut self, store: &mut Store) -> u64 {
         let old = mem::replace(self, Self { room: self.room, ..Self::new(self.topics.is_some()) });
-        self.has_reserve = old.has_reserve;
-        store.abandon(old.entries);
-        old.sums.records
+        self.review(store);
+        old.entries.abandon(store)
     }
+}
+
+/// Adds a name to the list at the key `previous`. If that is none with room, returns a new list to put behind it.
+fn list_name(name: Name, previous: Option<u32>, store: &mut Store, pool: &mut Pool) -> Option<u32> {
+    let previous = previous.and_then(|key| store.name_list(key));
+    let follows_list = previous.is_some();
+    if let Some(list) = previous.filter(|list| list.len() < DROPPED_MAX * LISTED_BYTES) {
+        list.extend_from_slice(&name.to_listed());
+        return None;
+    }
+    // A list that follows a full one is likely to fill up too.
+    let mut list = pool.take_exact(if follows_list { DROPPED_MAX * LISTED_BYTES } else { LISTED_BYTES });
+    list.extend_from_slice(&name.to_listed());
+    Some(store.adopt(list, EntryKind::NameList))
 }

@@ -36,7 +36,7 @@ pub(crate) struct Version {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum EntryKind {
     /// Records of `publish`. Only these can be cut.
     Droppable,
     /// Records of `try_publish`.
@@ -52,7 +52,7 @@ pub(super) enum Kind {
 
 struct Stored {
     bytes: Place,
-    kind: Kind,
+    kind: EntryKind,
     /// Whether a queue has taken it while its subscriber was stalled (`total.rs`).
     is_pinned: bool,
     /// How many of the host's records it carries.
@@ -73,6 +73,10 @@ pub(crate) struct Store {
     queued_weight: usize,
     /// The entries of queues whose link has ended. They wait to be freed in steps.
     abandoned: Vec<VecDeque<u32>>,
+    /// How many queues [are full](super::Queue::is_full).
+    pub(super) full_queues: usize,
+    /// Whether a refused `try_publish` is worth another attempt. The publisher clears this and tells the host.
+    pub(crate) has_new_room: bool,
 }
 
 impl Store {
@@ -83,12 +87,19 @@ impl Store {
             bound,
             queued_weight: 0,
             abandoned: Vec::new(),
+            full_queues: 0,
+            has_new_room: false,
         }
     }
 
     #[inline]
     pub(crate) fn unit(&self) -> Unit {
         self.bound.unit
+    }
+
+    #[inline]
+    pub(crate) fn has_full_queue(&self) -> bool {
+        self.full_queues > 0
     }
 
     pub(super) fn queued_weight(&self) -> usize {
@@ -104,15 +115,15 @@ impl Store {
         pool: &mut Pool,
     ) -> u32 {
         let kind = match contents {
-            Contents { records: 0, .. } => Kind::Control,
-            Contents { is_lossless: true, .. } => Kind::Lossless,
-            _ => Kind::Droppable,
+            Contents { records: 0, .. } => EntryKind::Control,
+            Contents { is_lossless: true, .. } => EntryKind::Lossless,
+            _ => EntryKind::Droppable,
         };
         // A control message may outlast a cut, and would pin its page.
         let is_paged = self.unit() == Unit::Bytes
             && self.queued_weight >= PAGED_FROM
             && message.len() < MAPPED_BYTES
-            && kind != Kind::Control;
+            && kind != EntryKind::Control;
         let bytes = is_paged.then(|| self.pages.put(message, pool)).flatten().unwrap_or_else(|| {
             // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
             let mut bytes = pool.take_exact(message.len());
@@ -128,17 +139,17 @@ impl Store {
 
     #[inline]
     fn queued_weight_of(&self, stored: &Stored) -> usize {
-        let counts = matches!(stored.kind, Kind::Droppable | Kind::Lossless);
+        let counts = matches!(stored.kind, EntryKind::Droppable | EntryKind::Lossless);
         if counts { self.unit().weigh(1, stored.bytes.len()) } else { 0 }
     }
 
     /// Stores the message of a retained record without copying it, and returns its key. The caller holds the first reference.
     pub(crate) fn retain(&mut self, message: Vec<u8>) -> u32 {
-        self.adopt(message, Kind::Retained)
+        self.adopt(message, EntryKind::Retained)
     }
 
-    pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: Kind) -> u32 {
-        let (bytes, records) = (Place::Own(bytes), u32::from(kind == Kind::Retained));
+    pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: EntryKind) -> u32 {
+        let (bytes, records) = (Place::Own(bytes), u32::from(kind == EntryKind::Retained));
         let stored = Stored { bytes, kind, is_pinned: false, records, references: 1, slot: 0, serial: 0 };
         self.messages.insert(stored) as u32
     }
@@ -151,7 +162,7 @@ impl Store {
     /// Returns the bytes of a list of names, or `None` for a message.
     pub(super) fn name_list(&mut self, key: u32) -> Option<&mut Vec<u8>> {
         match &mut self.messages[key as usize] {
-            Stored { kind: Kind::NameList, bytes: Place::Own(list), .. } => Some(list),
+            Stored { kind: EntryKind::NameList, bytes: Place::Own(list), .. } => Some(list),
             _ => None,
         }
     }
@@ -162,7 +173,7 @@ impl Store {
     }
 
     #[inline]
-    pub(super) fn kind(&self, key: u32) -> Kind {
+    pub(super) fn kind(&self, key: u32) -> EntryKind {
         self.messages[key as usize].kind
     }
 

@@ -1,6 +1,7 @@
 //! Compares a queue with a plain list of messages, which works out each rule from the list's content.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::time::Duration;
 
 use super::{Bound, Contents, Fate, Offer, Pace, Queue, Store, Unit};
@@ -49,6 +50,14 @@ struct Listed {
     role: Role,
 }
 
+#[derive(Clone, Copy)]
+enum Happened {
+    /// A message was replayed, and the queue then had this weight.
+    Replayed(usize),
+    LackedRoom,
+    Emptied,
+}
+
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools)]
 struct Model {
@@ -60,11 +69,15 @@ struct Model {
     is_dropping: bool,
     is_full: bool,
     is_awaited: bool,
+    has_new_room: bool,
     has_reserve: bool,
     /// The size of each message of the present round, also of those that have left.
     round: Vec<usize>,
     is_round_large: bool,
-    weight_after_round: usize,
+    /// What has happened to the queue so far.
+    history: Vec<Happened>,
+    /// The weight of the lossless messages that are yet to be offered.
+    accepted: usize,
     was_socket_full: bool,
     unread: usize,
 }
@@ -86,7 +99,7 @@ impl Model {
     fn free_reserve(&self) -> usize {
         let left =
             if self.counts_bytes { usize::MAX } else { self.bound.saturating_sub(self.weight(|_| true)) };
-        self.reserved().min(left)
+        self.reserved().min(left).saturating_sub(self.accepted)
     }
 
     fn load(&self) -> usize {
@@ -103,6 +116,9 @@ impl Model {
     }
 
     fn offer(&mut self, (bytes, contents, written): (&[u8], Contents, usize), has_room: bool) -> Fate {
+        if contents.is_lossless {
+            self.accepted = self.accepted.saturating_sub(self.weigh(bytes.len()));
+        }
         let new = Listed { bytes: bytes.to_vec(), contents, role: Role::Published };
         let is_same_topic = |it: &Listed| zmtp::head_of(&it.bytes) == zmtp::head_of(bytes);
         let is_unwritten =
@@ -110,12 +126,12 @@ impl Model {
         let old = self.list.iter().rposition(is_same_topic).filter(is_unwritten);
         if let Some(at) = old.filter(|_| self.keeps_latest && contents.records > 0) {
             let role = self.list[at].role;
-            let old = std::mem::replace(&mut self.list[at], Listed { role, ..new });
+            let old = mem::replace(&mut self.list[at], Listed { role, ..new });
             return Fate::Replaced { records: old.contents.records };
         }
         if !has_room && !contents.is_lossless && written == 0 {
             self.is_dropping |= self.counts_bytes && contents.records > 0;
-            self.weight_after_round = 0;
+            self.history.push(Happened::LackedRoom);
             return Fate::Dropped;
         }
         self.unread = (self.unread + self.weigh(bytes.len())).min(self.bound);
@@ -131,7 +147,8 @@ impl Model {
         }
         self.unread = self.unread.saturating_sub(64 * written * usize::from(self.was_socket_full));
         if self.list.is_empty() {
-            (self.weight_after_round, self.unread, self.was_socket_full) = (0, 0, false);
+            self.history.push(Happened::Emptied);
+            (self.unread, self.was_socket_full) = (0, false);
         }
         if self.list.iter().all(|it| it.role != Role::Replayed) {
             self.round.clear();
@@ -142,7 +159,7 @@ impl Model {
     fn cut(&mut self) -> Vec<Vec<u8>> {
         let marker = self.list.iter().rposition(|it| it.role == Role::Marker);
         let (mut dropped, mut offset) = (Vec::new(), 0);
-        for (position, it) in std::mem::take(&mut self.list).into_iter().enumerate() {
+        for (position, it) in mem::take(&mut self.list).into_iter().enumerate() {
             let is_promised = offset < self.written || Some(position) <= marker;
             offset += it.bytes.len();
             if is_promised
@@ -158,6 +175,17 @@ impl Model {
         dropped
     }
 
+    /// Returns whether the queue has a backlog, and the feed alone has outrun the link since the last round.
+    fn is_overloaded(&self) -> bool {
+        let weight = self.weight(|_| true);
+        let has_outrun = match self.history.last() {
+            Some(Happened::Replayed(before)) => weight > *before,
+            // An empty queue has grown to its present weight.
+            Some(Happened::LackedRoom | Happened::Emptied) | None => true,
+        };
+        has_outrun && weight > self.bound / 8
+    }
+
     fn takes_replayed(&self) -> bool {
         let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
         let is_within_share = self.is_round_large && !self.round.is_empty() && weight < self.bound / 8;
@@ -165,13 +193,13 @@ impl Model {
             || self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
     }
 
-    fn review(&mut self) -> bool {
+    fn review(&mut self) {
         self.is_dropping &= self.load() > self.bound / 2;
         let weight = self.weight(|_| true).saturating_sub(self.round.iter().map(|it| self.weigh(*it)).sum());
         self.is_full = if self.is_full { weight > self.bound / 4 } else { weight >= self.bound / 2 };
         let wakes = self.is_awaited && (!self.is_full || 2 * self.free_reserve() >= (self.bound / 8).max(1));
         self.is_awaited &= !wakes;
-        wakes
+        self.has_new_room |= wakes;
     }
 
     fn unwritten(&self) -> Vec<u8> {
@@ -213,6 +241,7 @@ impl Scene {
     fn offer(&mut self, offer: (&[u8], Contents, usize), has_room: bool) -> Fate {
         let fate = offer_to([&mut self.queue], offer, &mut self.store, &mut self.pool)[0];
         assert_eq!(fate, self.model.offer(offer, has_room));
+        self.model.review();
         fate
     }
 
@@ -233,9 +262,12 @@ impl Scene {
     fn try_publish(&mut self, dice: &mut Dice) {
         let (model, accepted) = (&mut self.model, dice.pick(&[0, 0, 1, 2_000]));
         model.has_reserve |= model.is_full;
-        let has_room = !model.is_full || model.free_reserve() > accepted;
+        if model.is_full {
+            model.accepted = accepted;
+        }
+        let has_room = !model.is_full || model.free_reserve() > 0;
         model.is_awaited |= !has_room;
-        model.weight_after_round *= usize::from(has_room);
+        model.history.extend((!has_room).then_some(Happened::LackedRoom));
         assert_eq!(self.queue.ask_for_room(&self.store, || accepted), has_room);
         if has_room {
             assert_ne!(self.publish(dice, Contents { is_lossless: true, ..RECORD }), Fate::Dropped);
@@ -251,14 +283,14 @@ impl Scene {
                 self.queue.push_replayed(key, &mut self.store);
                 self.store.release(key, &mut self.pool);
                 if self.model.round.is_empty() {
-                    let Model { counts_bytes, bound, weight_after_round, unread, .. } = self.model;
-                    self.model.is_round_large = counts_bytes
-                        && unread < bound / 8
-                        && self.model.weight(|_| true) > weight_after_round.max(bound / 8);
+                    let Model { counts_bytes, bound, unread, .. } = self.model;
+                    self.model.is_round_large =
+                        counts_bytes && unread < bound / 8 && self.model.is_overloaded();
                 }
                 self.model.round.push(bytes.len());
                 self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
-                self.model.weight_after_round = self.model.weight(|_| true);
+                self.model.history.push(Happened::Replayed(self.model.weight(|_| true)));
+                self.model.review();
             }
         }
     }
@@ -268,6 +300,7 @@ impl Scene {
         self.queue.push_control(bytes.clone(), &mut self.store);
         self.queue.note_marker();
         self.model.list.push_back(Listed { bytes, contents: CONTROL, role: Role::Marker });
+        self.model.review();
     }
 
     fn cut(&mut self, dice: &mut Dice) {
@@ -285,6 +318,7 @@ impl Scene {
             );
         }
         assert!(dropped == self.model.cut());
+        self.model.review();
     }
 
     fn write(&mut self, dice: &mut Dice) {
@@ -292,6 +326,7 @@ impl Scene {
         self.held = dice.pick(&[0, 0, 0, 700]).min(self.held + written);
         self.queue.advance(written, self.held, &mut self.store, &mut self.pool);
         self.model.advance(written, self.held);
+        self.model.review();
         if !self.model.list.is_empty() && dice.below(2) == 0 {
             self.queue.note_full_socket(WatchTime::START);
             self.model.was_socket_full = true;
@@ -300,7 +335,8 @@ impl Scene {
 
     fn check(&mut self) {
         let Self { model, queue, store, .. } = self;
-        assert_eq!(queue.review_room(store, || 0), model.review());
+        assert_eq!(mem::take(&mut store.has_new_room), mem::take(&mut model.has_new_room));
+        assert_eq!(store.has_full_queue(), model.is_full);
         assert_eq!((queue.len(), queue.is_full()), (model.list.len(), model.is_full));
         assert_eq!(queue.holds_marker(), model.list.iter().any(|it| it.role == Role::Marker));
         assert_eq!(queue.would_overflow(1, store), model.load() >= model.bound);
@@ -331,7 +367,7 @@ fn compare_with_the_model(unit: Unit) {
         let Scene { model, mut queue, mut store, mut pool, .. } = scene;
         let records: u32 = model.list.iter().map(|it| it.contents.records).sum();
         assert_eq!(queue.abandon(&mut store), u64::from(records));
-        assert_eq!(queue.review_room(&store, || 0), model.is_awaited);
+        assert_eq!(store.has_new_room, model.is_awaited);
         store.free_abandoned(usize::MAX, &mut pool);
         assert!(queue.is_empty() && !queue.is_full() && store.is_empty());
     });

@@ -1,9 +1,9 @@
 //! Publishers and subscribers of fanout channels: their settings, their registration, and changes of them
 //! (contract §4).
 
-mod queue;
+mod common;
 
-use self::queue::{Queue, queues};
+use self::common::{Common, common_settings};
 use super::credentials::{Credentials, discard_listener};
 use super::keys::ClientKind;
 use super::tls::takes_tls;
@@ -95,7 +95,7 @@ pub struct Publisher {
     /// At least one.
     binds: Vec<BindEndpoint>,
     credentials: Credentials,
-    queue: Queue,
+    common: Common,
     filters_queued_max: u32,
     filters_max: u32,
     subscribers_max: Option<u32>,
@@ -111,7 +111,7 @@ impl Publisher {
             channel,
             binds: vec![bind],
             credentials: Credentials::default(),
-            queue: Queue::default(),
+            common: Common::default(),
             filters_queued_max: 16,
             filters_max: 1 << 16,
             subscribers_max: None,
@@ -298,7 +298,7 @@ pub struct Subscriber {
     endpoints: Vec<Endpoint>,
     descriptors: Vec<PublisherDescriptor>,
     filters: Vec<Vec<u8>>,
-    queue: Queue,
+    common: Common,
     credentials: Credentials,
     reports_caught_up: bool,
     has_backpressure: bool,
@@ -314,7 +314,7 @@ impl Subscriber {
             endpoints: Vec::new(),
             descriptors: Vec::new(),
             filters: Vec::new(),
-            queue: Queue::default(),
+            common: Common::default(),
             credentials: Credentials::default(),
             reports_caught_up: false,
             has_backpressure: false,
@@ -404,12 +404,12 @@ impl Subscriber {
     /// limit.
     #[doc(alias = "ZMQ_MAXMSGSIZE")]
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.queue.record_bytes_max = bytes;
+        self.common.record_bytes_max = bytes;
         self
     }
 }
 
-queues!(Publisher Subscriber);
+common_settings!(Publisher Subscriber);
 takes_tls!(Publisher, credentials.tls);
 takes_tls!(Subscriber, credentials.tls);
 
@@ -450,7 +450,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         channel,
         binds,
         credentials,
-        queue,
+        common,
         filters_queued_max,
         filters_max,
         subscribers_max,
@@ -458,7 +458,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         reports,
         retained_bytes,
     } = publisher;
-    let frames = queue.publisher_frames(core)?;
+    let frames = common.publisher_frames(core)?;
     core.host.check_running()?;
     if core.topologies.publisher(&channel).is_some() {
         return Err(RegisterError::SecondPublisher { channel });
@@ -467,12 +467,12 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let checked = credentials.check(core, (ClientKind::Unnamed, &Vec::from_iter(&binds)), None)?;
     let is_keyed = checked.keys.is_some() || checked.secret.is_some();
     let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
-    let (filters_queued, latest_frames) = (filters_queued_max, queue.latest_frames(core, frames)?);
-    let source = queue.is_numbered.then(|| Source { channel: channel_id(&channel), run: random() });
+    let (filters_queued, latest_frames) = (filters_queued_max, common.latest_frames(core, frames)?);
+    let source = common.is_numbered.then(|| Source { channel: channel_id(&channel), run: random() });
     let kind = Listen::Pub {
         channel: channel.clone(),
         frames,
-        queue_bytes: queue.counted_bytes(core),
+        queue_bytes: common.counted_bytes(core),
         filters_queued,
         filters_max,
         subscribers_max,
@@ -497,7 +497,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound, check, state };
-    checked.register(core, index, Topology::new(topology, None, queue.record_bytes_max, None, end));
+    checked.register(core, index, Topology::new(topology, None, common.record_bytes_max, None, end));
     publishing::beacon(core, index);
     Ok(first)
 }
@@ -523,20 +523,20 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         endpoints,
         descriptors,
         filters,
-        queue,
+        common,
         credentials,
         reports_caught_up,
         has_backpressure,
     } = subscriber;
     core.host.check_running()?;
-    if reports_caught_up && !queue.is_numbered {
+    if reports_caught_up && !common.is_numbered {
         return Err(RegisterError::CatchUpNeedsNumbered);
     }
-    if has_backpressure && queue.keeps_latest {
+    if has_backpressure && common.keeps_latest {
         return Err(RegisterError::BackpressureWithKeepLatest);
     }
-    let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
-    let topics_max = queue.latest_frames(core, frames_max)?;
+    let (frames_max, bytes_max) = (common.frames(core, 1)?, common.record_bytes_max);
+    let topics_max = common.latest_frames(core, frames_max)?;
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
     }
@@ -551,14 +551,14 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     intents::check_once(&topology, &wanted)?;
     let checked = credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
     let settings = Settings {
-        channel: queue.is_numbered.then(|| channel_id(&channel)),
+        channel: common.is_numbered.then(|| channel_id(&channel)),
         bytes_max: bytes_max as usize,
         frames_max,
         topics_max,
         has_backpressure,
         reports_caught_up,
     };
-    let end = TopologyEnd::Subscriber(fanout::Subscriber::new(settings, filters));
+    let end = TopologyEnd::Subscriber(fanout::Subscription::new(settings, filters));
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
     checked.register(core, index, Topology::new(topology, None, bytes_max, registry, end));
@@ -641,7 +641,7 @@ fn check_filter(prefix: &[u8]) -> Result<(), RegisterError> {
 fn subscription<'a>(
     core: &'a mut Core,
     channel: &ChannelName,
-) -> Result<(TopologyIx, &'a mut fanout::Subscriber), RegisterError> {
+) -> Result<(TopologyIx, &'a mut fanout::Subscription), RegisterError> {
     core.host.check_running()?;
     let unknown = || RegisterError::UnknownChannel { channel: channel.clone() };
     let index = core.topologies.subscriber(channel).ok_or_else(unknown)?;

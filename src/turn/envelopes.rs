@@ -11,7 +11,7 @@
 //! present state, and is out of the link's input before its handler runs.
 
 use super::events::ToHost;
-use crate::fanout::{Feed, Novelty, RunIx, Settings, Subscriber, sure};
+use crate::fanout::{Feed, Novelty, RunIx, Settings, Subscription, sure};
 use crate::host::Event;
 use crate::io::{Received, SocketId};
 use crate::protocol::receiving::intake::step_done;
@@ -77,7 +77,7 @@ pub(super) fn deliver(
 }
 
 impl FastPath {
-    fn of(connection: &Connection, subscriber: Option<&mut Subscriber>, socket: SocketId) -> Option<Self> {
+    fn of(connection: &Connection, subscriber: Option<&mut Subscription>, socket: SocketId) -> Option<Self> {
         let subscriber = sure(subscriber)?;
         let Settings { channel, bytes_max, .. } = *subscriber.settings();
         Some(Self {

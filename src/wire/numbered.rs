@@ -128,15 +128,17 @@ impl<'a> Iterator for DroppedList<'a> {
 
 /// The number that a subscriber gives to a change of its filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ChangeId(NonZeroU16);
+pub struct ChangeId(NonZeroU16);
 
 impl ChangeId {
     pub(crate) const FIRST: Self = Self(NonZeroU16::MIN);
     /// Stands for no change, but asks for the retained records of all filters again. It gets no marker.
     pub(crate) const REPEAT: Self = Self(NonZeroU16::MAX);
 
+    /// Never returns the first number again, whose marker cannot report a loss.
     pub(crate) fn next(self) -> Self {
-        Some(Self(self.0.saturating_add(1))).filter(|next| *next != Self::REPEAT).unwrap_or(Self::FIRST)
+        let next = Self(self.0.saturating_add(1));
+        if next == Self::REPEAT { Self::FIRST.next() } else { next }
     }
 
     /// Returns the filter that a subscriber sets before this change, and cancels after it. The beacon's filter covers it, so
@@ -160,21 +162,33 @@ impl ChangeId {
 /// Its form is an empty list of counts, which subscribers without markers ignore. A new kind of envelope would disconnect
 /// them if a ZeroMQ proxy passed on another subscriber's marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marker {
-    pub(crate) change: ChangeId,
-    /// Whether records are missing before it that no gap may report. In a connection's first marker, this instead asks a
-    /// [joining](JOINING_FILTER) subscriber for its confirmation.
-    pub(crate) has_loss: bool,
+pub enum Marker {
+    /// Acknowledges the first change, and asks a [joining](JOINING_FILTER) subscriber for its confirmation.
+    PleaseConfirm,
+    Change {
+        change: ChangeId,
+        /// Whether records are missing before the marker that no gap may report.
+        has_loss: bool,
+    },
 }
 
 impl Marker {
+    /// Nothing can be lost before the first marker, so its flag has another meaning.
+    const PLEASE_CONFIRM_INDEX: u32 = 3;
+
     fn to_index(self) -> u32 {
-        2 * u32::from(self.change.0.get()) + u32::from(self.has_loss)
+        match self {
+            Self::PleaseConfirm => Self::PLEASE_CONFIRM_INDEX,
+            Self::Change { change, has_loss } => 2 * u32::from(change.0.get()) + u32::from(has_loss),
+        }
     }
 
     fn of_index(index: u32) -> Option<Self> {
+        if index == Self::PLEASE_CONFIRM_INDEX {
+            return Some(Self::PleaseConfirm);
+        }
         let change = ChangeId(NonZeroU16::new((index / 2).try_into().ok()?)?);
-        Some(Self { change, has_loss: index % 2 == 1 })
+        Some(Self::Change { change, has_loss: index % 2 == 1 })
     }
 }
 

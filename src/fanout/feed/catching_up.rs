@@ -23,7 +23,7 @@
 use super::{Feed, Step};
 use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect, Effects};
-use crate::fanout::subscriber::{Path, Subscriber};
+use crate::fanout::subscription::{Path, Subscription};
 use crate::wire::numbered::{ChangeId, JOINING_FILTER, Marker};
 
 /// For which filters the host has the present state of one publisher. Filters are known by their stamps.
@@ -111,16 +111,16 @@ impl<R: Record> Feed<R> {
 
     /// Handles the first marker, and the awaited one. Ignores any other, such as an abandoned one or a drain's.
     #[cold]
-    pub(super) fn catch_up_at(&mut self, cx: &mut Context<'_>, Marker { change, has_loss }: Marker) -> Step {
+    pub(super) fn catch_up_at(&mut self, cx: &mut Context<'_>, marker: Marker) -> Step {
         // The first marker shows that the publisher has markers, but only if it comes before the publisher is ready. A later one may be
         // another subscriber's, which a proxy has passed on, and a drain would then wait for a marker that never comes.
         if self.source.is_none() {
             self.last_change = Some(ChangeId::FIRST);
-            // Nothing can be lost before the first marker. There, the flag asks for the confirmation.
-            if has_loss {
+            if marker == Marker::PleaseConfirm {
                 confirm(cx.effects);
             }
         }
+        let Marker::Change { change, .. } = marker else { return Step::Nothing };
         let topics = self.active_topics(cx.subscriber);
         let Some(CatchUp { next: Some((stamp, awaited)), is_resuming, .. }) = &mut self.catch_up else {
             return Step::Nothing;
@@ -145,7 +145,7 @@ impl<R: Record> Feed<R> {
     #[inline]
     pub(crate) fn may_report_caught_up(
         &self,
-        subscriber: &Subscriber,
+        subscriber: &Subscription,
         has_caught_up: impl FnOnce(Path) -> bool,
     ) -> bool {
         let Some(CatchUp { next: Some((_, Awaited::Delivery(position))), .. }) = self.catch_up else {

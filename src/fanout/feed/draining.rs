@@ -38,7 +38,7 @@ use super::Feed;
 use crate::clock::WatchTime;
 use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect};
-use crate::fanout::subscriber::Subscriber;
+use crate::fanout::subscription::Subscription;
 use crate::rotation::Watermark;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
@@ -194,7 +194,7 @@ impl<R: Record> Feed<R> {
     }
 
     /// Returns whether the stream is read only at the host's pace, and is cancelled without waiting for its backlog.
-    fn holds_publisher_back(&self, subscriber: &Subscriber) -> bool {
+    fn holds_publisher_back(&self, subscriber: &Subscription) -> bool {
         self.has_markers() && subscriber.settings().has_backpressure
     }
 
@@ -226,7 +226,7 @@ impl<R: Record> Feed<R> {
     /// due. `has_read` sets a watermark there, and tells when it is reached. That keeps later input from prolonging the read.
     pub(crate) fn is_stage_over(
         &mut self,
-        subscriber: &Subscriber,
+        subscriber: &Subscription,
         Review { now, may_cancel, has_held, is_within_record }: Review,
         has_read: impl FnOnce(&mut Option<Watermark>) -> bool,
     ) -> bool {
@@ -289,7 +289,8 @@ impl<R: Record> Feed<R> {
     /// Ends the stream if this is the marker for its cancel.
     #[cold]
     pub(super) fn end_stream_at(&mut self, cx: &mut Context<'_>, marker: Marker) {
-        if self.stage() != Some(Stage::AwaitingMarker) || self.last_change != Some(marker.change) {
+        let Marker::Change { change, has_loss } = marker else { return };
+        if self.stage() != Some(Stage::AwaitingMarker) || self.last_change != Some(change) {
             return;
         }
         self.set_stage(Stage::Delivering);
@@ -300,7 +301,6 @@ impl<R: Record> Feed<R> {
         let is_resuming = self.catch_up.as_ref().is_some_and(|it| it.is_resuming);
         let has_unchecked =
             self.active_topics(cx.subscriber).is_some_and(|it| is_resuming || it.has_unchecked());
-        cx.effects
-            .push(Effect::EndedAtMarker { has_loss: marker.has_loss || self.lacks_counts || has_unchecked });
+        cx.effects.push(Effect::EndedAtMarker { has_loss: has_loss || self.lacks_counts || has_unchecked });
     }
 }

@@ -20,7 +20,7 @@ const CLASSIC: Settings = Settings { channel: None, ..NUMBERED };
 
 /// A subscriber of the topic `A` with one feed, and the engine's part.
 struct Rig {
-    subscriber: Subscriber,
+    subscriber: Subscription,
     feed: Feed<Quote>,
     effects: Effects,
     now: WatchTime,
@@ -28,7 +28,7 @@ struct Rig {
 
 impl Rig {
     fn new(settings: Settings) -> Self {
-        let mut subscriber = Subscriber::new(settings, vec![b"A".to_vec()]);
+        let mut subscriber = Subscription::new(settings, vec![b"A".to_vec()]);
         let feed = Feed::new(subscriber.new_path(Key::NOTHING), &settings);
         Self { subscriber, feed, effects: Effects::default(), now: WatchTime::START }
     }
@@ -64,7 +64,7 @@ impl Rig {
         self.effects.drain().filter(|effect| !matches!(effect, Effect::Review { .. })).collect()
     }
 
-    fn frame<'a>(&mut self, topic: &'a [u8], part: &'a [u8]) -> Result<Kind<'a>, Fault> {
+    fn frame<'a>(&mut self, topic: &'a [u8], part: &'a [u8]) -> Result<FrameKind<'a>, Fault> {
         let bytes = topic.len() + part.len();
         self.call(|feed, cx| {
             feed.on_frame(cx, Frame { topic, first_part: Some(part), parts: 1, bytes, is_truncated: false })
@@ -74,7 +74,7 @@ impl Rig {
     fn envelope(&mut self, topic: &[u8], emit: impl FnOnce(&mut Vec<u8>)) -> Step {
         let mut bytes = Vec::new();
         emit(&mut bytes);
-        let Ok(Kind::Envelope(content)) = self.frame(topic, &bytes) else { panic!("no valid envelope") };
+        let Ok(FrameKind::Envelope(content)) = self.frame(topic, &bytes) else { panic!("no valid envelope") };
         self.call(|feed, cx| {
             let step = feed.on_envelope(cx, topic, content);
             if step != Step::Elect || feed.claim_run(cx.subscriber, cx.now, |_| true).is_none() {
@@ -97,7 +97,7 @@ impl Rig {
     }
 
     fn marker(&mut self, change: ChangeId, has_loss: bool) -> Step {
-        self.envelope(&STATUS_TOPIC, |out| SOURCE.emit_marker(Marker { change, has_loss }, out))
+        self.envelope(&STATUS_TOPIC, |out| SOURCE.emit_marker(Marker::Change { change, has_loss }, out))
     }
 
     fn begin_drain(&mut self) {
@@ -161,7 +161,7 @@ fn a_greeter_gets_the_beacons_filter_only_before_the_empty_one_is_removed() {
 fn a_frame_of_another_kind_channel_or_run_or_beyond_the_limit_is_a_fault() {
     assert_eq!(Rig::new(NUMBERED).frame(b"A", b"plain"), Err(Fault::NotNumbered));
     assert_eq!(Rig::new(NUMBERED).frame(&RESERVED_TOPIC, &BEACON_PAYLOAD), Err(Fault::NotNumbered));
-    assert_eq!(Rig::ready(NUMBERED).frame(&RESERVED_TOPIC, &BEACON_PAYLOAD), Ok(Kind::Beacon));
+    assert_eq!(Rig::ready(NUMBERED).frame(&RESERVED_TOPIC, &BEACON_PAYLOAD), Ok(FrameKind::Beacon));
     for (source, fault) in [
         (Source { channel: 8, ..SOURCE }, Fault::OtherChannel),
         (Source { run: 8, ..SOURCE }, Fault::Malformed),
@@ -173,7 +173,7 @@ fn a_frame_of_another_kind_channel_or_run_or_beyond_the_limit_is_a_fault() {
     let mut rig = Rig::new(Settings { bytes_max: 4, ..CLASSIC });
     assert_eq!(
         [rig.frame(b"A", b"123"), rig.frame(b"A", b"1234")],
-        [Ok(Kind::Record), Err(Fault::Malformed)]
+        [Ok(FrameKind::Record), Err(Fault::Malformed)]
     );
 }
 

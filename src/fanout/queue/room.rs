@@ -12,12 +12,11 @@
 //! as long as the connection, because a socket can take a whole queue at once, and a flood can refill that before the host
 //! tries again.
 //!
-//! Lossless messages that were accepted may not have been offered to the queue yet. The caller gives their weight as
-//! `accepted`, in a closure, because it is costly to find and rarely needed.
+//! Lossless messages that were accepted may not have been offered to the queue yet. They take their part of the reserve too.
 
 use super::Queue;
 use crate::fanout::bound::{Bound, Unit};
-use crate::fanout::store::Store;
+use crate::fanout::store::{Contents, Store};
 
 /// The reserve is the bound of a queue divided by this. With a smaller reserve, fewer lossless messages would pass in
 /// the time that the queue takes to empty. With a larger one, `publish` would drop sooner. It must be at least 4, so
@@ -25,12 +24,30 @@ use crate::fanout::store::Store;
 const RESERVE_DIVISOR: usize = 8;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Room {
+enum State {
     #[default]
     Free,
     Full,
     /// The full queue has made a call fail, so the host waits to hear of room.
     FullAndAwaited,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Room {
+    state: State,
+    /// Whether the queue keeps some room for `try_publish`.
+    has_reserve: bool,
+    /// The weight of the lossless messages that were accepted before the last refusal, and are not offered yet.
+    accepted: usize,
+}
+
+impl Room {
+    #[inline]
+    pub(super) fn note_offer(&mut self, contents: Contents, bytes: usize, store: &Store) {
+        if contents.is_lossless {
+            self.accepted = self.accepted.saturating_sub(store.unit().weigh(1, bytes));
+        }
+    }
 }
 
 fn reserve_of(bound: Bound) -> usize {
@@ -40,62 +57,69 @@ fn reserve_of(bound: Bound) -> usize {
 impl Queue {
     /// Returns whether only the reserve is left for lossless messages.
     pub(crate) fn is_full(&self) -> bool {
-        self.room != Room::Free
+        self.room.state != State::Free
     }
 
     /// Returns how much of the queue other messages must leave free for lossless ones.
     #[inline]
     pub(super) fn reserved(&self, bound: Bound) -> usize {
-        if self.has_reserve { reserve_of(bound).saturating_sub(self.sums.lossless) } else { 0 }
+        if self.room.has_reserve { reserve_of(bound).saturating_sub(self.entries.sums().lossless) } else { 0 }
     }
 
     /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages. But if the queue counts
     /// bytes, a flood of large messages keeps it beyond its bound for much of the time, so there the reserve is free at once.
-    fn free_reserve(&self, bound: Bound, accepted: impl FnOnce() -> usize) -> usize {
+    fn free_reserve(&self, bound: Bound) -> usize {
         let free = match bound.unit {
-            Unit::Messages => self.reserved(bound).min(bound.weight_max.saturating_sub(self.sums.weight)),
+            Unit::Messages => {
+                self.reserved(bound).min(bound.weight_max.saturating_sub(self.entries.sums().weight))
+            }
             Unit::Bytes => self.reserved(bound),
         };
-        if free == 0 { 0 } else { free.saturating_sub(accepted()) }
+        free.saturating_sub(self.room.accepted)
     }
 
     /// Returns whether the queue has room for a lossless message of any weight. Otherwise notes that the host waits.
+    /// `accepted` returns the weight of the lossless messages that are yet to be offered, which is costly to find.
     pub(crate) fn ask_for_room(&mut self, store: &Store, accepted: impl FnOnce() -> usize) -> bool {
-        if self.room == Room::Free {
+        if self.room.state == State::Free {
             return true;
         }
-        self.has_reserve = true;
-        let has_room = self.free_reserve(store.bound, accepted) > 0;
+        self.room.has_reserve = true;
+        self.room.accepted = accepted();
+        let has_room = self.free_reserve(store.bound) > 0;
         if !has_room {
-            self.room = Room::FullAndAwaited;
-            self.weight_after_round = 0;
+            self.room.state = State::FullAndAwaited;
+            self.round.note_lack_of_room();
         }
         has_room
     }
 
-    /// Applies both hystereses after the queue has changed. Returns whether a host that waits should try again.
     #[inline]
-    pub(crate) fn review_room(&mut self, store: &Store, accepted: impl FnOnce() -> usize) -> bool {
-        self.review_dropping(store);
+    pub(super) fn review_room(&mut self, store: &mut Store) {
         let bound = store.bound;
         // Replayed messages do not count, or a long replay would keep a short queue full until its end.
-        let weight = self.sums.weight.saturating_sub(self.round.weight(bound.unit));
-        let was_awaited = self.room == Room::FullAndAwaited;
-        self.room = match self.room {
-            Room::Free if weight >= bound.weight_max / 2 => Room::Full,
-            Room::Full | Room::FullAndAwaited if weight <= bound.weight_max / 4 => Room::Free,
-            Room::FullAndAwaited if 2 * self.free_reserve(bound, accepted) >= reserve_of(bound) => Room::Full,
-            unchanged => unchanged,
+        let weight = self.entries.sums().weight.saturating_sub(self.round.weight(bound.unit));
+        let state = match self.room.state {
+            State::Free if weight >= bound.weight_max / 2 => State::Full,
+            State::Full | State::FullAndAwaited if weight <= bound.weight_max / 4 => State::Free,
+            State::FullAndAwaited if 2 * self.free_reserve(bound) >= reserve_of(bound) => State::Full,
+            _ => return,
         };
-        was_awaited && self.room != Room::FullAndAwaited
+        self.leave_state_for(state, store);
     }
 
-    /// Returns whether the host waits for this queue, and ends that wait.
-    pub(crate) fn end_wait(&mut self) -> bool {
-        let is_awaited = self.room == Room::FullAndAwaited;
-        if is_awaited {
-            self.room = Room::Full;
+    /// Lets a host that waits for this queue try again.
+    pub(crate) fn end_wait(&mut self, store: &mut Store) {
+        if self.room.state == State::FullAndAwaited {
+            self.leave_state_for(State::Full, store);
         }
-        is_awaited
+    }
+
+    /// Changes the state, and tells the store, which sums up those of all queues.
+    fn leave_state_for(&mut self, state: State, store: &mut Store) {
+        store.has_new_room |= self.room.state == State::FullAndAwaited;
+        store.full_queues -= usize::from(self.is_full());
+        self.room.state = state;
+        store.full_queues += usize::from(self.is_full());
     }
 }

@@ -9,6 +9,7 @@
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
 //! queue's bound like any others. But a large round raises that bound by its weight, or it would make a burst overflow that fits.
 
+use super::entries::{Entries, Position};
 use super::{BACKLOG_DIVISOR, Queue};
 use crate::fanout::bound::Unit;
 use crate::fanout::store::Store;
@@ -36,10 +37,12 @@ pub(crate) enum Pace {
 pub(super) struct Round {
     messages: usize,
     bytes: usize,
-    /// How many entries of any kind must leave the queue until the round is over.
-    pub(super) ahead: usize,
+    /// The position behind the last of them.
+    pub(super) end: Position,
     /// What the round may weigh in bytes, if it has begun in overload.
     share: usize,
+    /// The queue's weight behind the last replayed message of any round. It is 0 if the queue has since lacked room, or been empty.
+    weight_after: usize,
 }
 
 impl Round {
@@ -53,12 +56,19 @@ impl Round {
         if self.share == 0 { 0 } else { self.weight(Unit::Bytes) }
     }
 
-    /// Notes that the first entry of the queue has left.
+    /// Notes that the queue has dropped or refused a message.
     #[inline]
-    pub(super) fn advance(&mut self) {
-        self.ahead = self.ahead.saturating_sub(1);
-        if self.ahead == 0 {
+    pub(super) fn note_lack_of_room(&mut self) {
+        self.weight_after = 0;
+    }
+
+    /// Ends the round if its messages have left.
+    #[inline]
+    pub(super) fn follow(&mut self, entries: &Entries) {
+        if entries.keys().is_empty() {
             *self = Self::default();
+        } else if entries.ahead_of(self.end) == 0 {
+            *self = Self { weight_after: self.weight_after, ..Self::default() };
         }
     }
 }
@@ -77,15 +87,17 @@ impl Queue {
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
         let weight_max = store.bound.weight_max;
         if self.round.messages == 0 && store.unit() == Unit::Bytes {
-            let is_overloaded = self.sums.weight > self.weight_after_round.max(weight_max / BACKLOG_DIVISOR);
+            let is_overloaded =
+                self.entries.sums().weight > self.round.weight_after.max(weight_max / BACKLOG_DIVISOR);
             self.round.share =
                 if is_overloaded && !self.has_stalled(store) { weight_max / SHARE_DIVISOR } else { 0 };
         }
         store.add_reference(key);
-        self.append(key, store);
+        self.append(key, 0, store);
         self.round.messages += 1;
         self.round.bytes += store.get(key).len();
-        self.round.ahead = self.entries.len();
-        self.weight_after_round = self.sums.weight;
+        self.round.end = self.entries.end();
+        self.round.weight_after = self.entries.sums().weight;
+        self.review(store);
     }
 }

@@ -36,7 +36,6 @@ mod transfer;
 mod writing;
 
 use std::collections::VecDeque;
-use std::mem;
 use std::ops::Range;
 
 use super::socket::CLOSE_LINGER;
@@ -332,7 +331,7 @@ impl Direct {
                 Some(_) => {}
             }
         }
-        if mem::take(&mut publisher.has_new_room) {
+        if publisher.take_new_room() {
             self.events.push_back((id_of_listener(key), SocketEvent::Writable));
         }
         let changes = publisher.changes.drain(..);

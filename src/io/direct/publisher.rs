@@ -29,6 +29,7 @@
 //! | `owed` | lists the retained topics that one queue has dropped |
 //! | `replay` | sends retained messages for new filters and owed topics |
 //! | `markers` | acknowledges a change of filters |
+//! | `unsent` | limits what waits in the kernel, for replays and `keep_latest` |
 //! | `ring_hint` | warns of a ring that is too small for `keep_latest` |
 //! | `closing` | orders the last messages |
 
@@ -45,6 +46,7 @@ mod ring_hint;
 mod sending;
 mod staging;
 mod subscriptions;
+mod unsent;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -74,11 +76,9 @@ use crate::wire::zmtp;
 /// A staging buffer of this size is emptied without waiting for a flush. With less, a burst would take more system
 /// calls. With more, its first messages would wait longer, and one step of a strict budget could not write it.
 const STAGING_BYTES_MAX: usize = 64 << 10;
-/// The argument of [`Stream::limit_unsent`] that removes the limit.
-const NO_UNSENT_LIMIT: u32 = 0;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
-struct Subscriber {
+struct Recipient {
     /// `None` once the subscriber has departed, while its filters are being removed.
     link: Option<u32>,
     /// Each filter with its [serial](Publisher::serial). Filters are not reference-counted, because libzmq's SUB sends
@@ -108,7 +108,7 @@ struct Subscriber {
     counted_in: u64,
 }
 
-impl Subscriber {
+impl Recipient {
     /// Returns whether one of the subscriber's filters matches `topic`. `all` tells which lengths are worth a look-up.
     fn wants(&self, topic: &[u8], all: &Filters) -> bool {
         all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
@@ -130,7 +130,7 @@ pub(super) struct Publisher {
     channel: ChannelName,
     overflow_hint: Hint,
     ring_hint: Hint,
-    subscribers: Slab<Subscriber>,
+    subscribers: Slab<Recipient>,
     filters: Filters,
     staging: Staging,
     store: Store,
@@ -156,11 +156,7 @@ pub(super) struct Publisher {
     keeps_latest: bool,
     /// Whether the last messages are on their way (`closing.rs`).
     is_closing: bool,
-    /// How many queues [are full](Queue::is_full). While there is none, `try_publish` needs no extra look-up.
-    full_queues: usize,
     quorum: Quorum,
-    /// Whether a refused `try_publish` is worth another attempt. The caller clears this and tells the host.
-    pub(super) has_new_room: bool,
     /// How many connected subscribers have sent their initial filters.
     count: usize,
     /// Each new value of `count` that the caller has not taken yet.
@@ -205,9 +201,7 @@ impl Publisher {
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
             is_closing: false,
-            full_queues: 0,
             quorum: Quorum::default(),
-            has_new_room: false,
             count: 0,
             changes: Vec::new(),
             counts_at: None,
@@ -262,14 +256,14 @@ impl Publisher {
     /// Returns whether a write has left work for a later step: a replay, a marker, a cut, or telling the host of new room.
     #[inline]
     pub(super) fn needs_step(&self) -> bool {
-        !self.replays.is_empty() || self.has_new_room || self.cut_slot.is_some()
+        !self.replays.is_empty() || self.store.has_new_room || self.cut_slot.is_some()
     }
 
     /// Adds the subscriber behind a link, and returns its slot.
     pub(super) fn add(&mut self, link: u32, takes_names: bool, now: WatchTime) -> u32 {
         let wait = FilterWait::new(now);
         self.counts_at.get_or_insert(wait.quiet_at);
-        self.subscribers.insert(Subscriber {
+        self.subscribers.insert(Recipient {
             link: Some(link),
             filters: BTreeMap::new(),
             is_adding_filters: false,
@@ -295,7 +289,7 @@ impl Publisher {
     /// Returns the statistics of each connected subscriber. The beacon's filter is the engine's own, and is left out.
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
         self.subscribers.iter().filter_map(|(_, subscriber)| {
-            let Subscriber { link, filters, queue, dropped, .. } = subscriber;
+            let Recipient { link, filters, queue, dropped, .. } = subscriber;
             let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
                 certificate: links.all[(*link)?].certificate.clone(),
@@ -390,7 +384,7 @@ impl Publisher {
         let mut is_wanted = false;
         self.filters.find(topic, |slot| {
             // A departed subscriber still matches until all its filters are removed.
-            let Subscriber { link: Some(_), staged, .. } = &mut self.subscribers[slot as usize] else {
+            let Recipient { link: Some(_), staged, .. } = &mut self.subscribers[slot as usize] else {
                 return;
             };
             is_wanted = true;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::feeds::{count_gap, with_feed};
 use super::{draining, standby, undelivered};
-use crate::fanout::{Batch, Fault, Feed, Frame, Kind, Place, PublisherInfo, Settings, Step, sure};
+use crate::fanout::{Batch, Fault, Feed, Frame, FrameKind, Place, PublisherInfo, Settings, Step, sure};
 use crate::io::{Inbound, Received, Records};
 use crate::protocol::transfer::pressure;
 use crate::protocol::{hints, lifecycle};
@@ -67,7 +67,7 @@ pub(crate) fn handle_frame(
         .map_err(|fault| refuse(core, index, fault))
         .ok()?;
     // The first marker comes before the publisher has the filters, so it must not make the publisher ready.
-    let is_marker = matches!(kind, Kind::Envelope(Content::Marker(_)));
+    let is_marker = matches!(kind, FrameKind::Envelope(Content::Marker(_)));
     match (phase, check) {
         (Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
         // The transport has ended already. So the dial fails now, unless more frames are unread.
@@ -78,9 +78,9 @@ pub(crate) fn handle_frame(
         _ => {}
     }
     match kind {
-        Kind::Envelope(content) => handle_envelope(core, index, topic, content).map(Published::Envelope),
-        Kind::Beacon => None,
-        Kind::Record => {
+        FrameKind::Envelope(content) => handle_envelope(core, index, topic, content).map(Published::Envelope),
+        FrameKind::Beacon => None,
+        FrameKind::Record => {
             if topic == STATUS_TOPIC {
                 hints::note_numbered_publisher(core, topology);
             }

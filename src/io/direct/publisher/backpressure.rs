@@ -4,7 +4,7 @@
 //! A refused host waits for `Event::Writable`. So everything that can end a refusal must set `has_new_room`: the queue
 //! shrinks, the subscriber departs, or it removes a filter.
 
-use super::{Publisher, Subscriber};
+use super::{Publisher, Recipient};
 
 impl Publisher {
     /// Returns whether a lossless message can be published: enough subscribers want its topic, and all of them have
@@ -12,7 +12,7 @@ impl Publisher {
     /// that it has not published yet.
     #[inline]
     pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], unstaged_bytes: Option<usize>) -> bool {
-        self.check_quorum(topic) && (self.full_queues == 0 || self.ask_queues(topic, unstaged_bytes))
+        self.check_quorum(topic) && (!self.store.has_full_queue() || self.ask_queues(topic, unstaged_bytes))
     }
 
     /// Returns whether each queue for a topic has room.
@@ -21,19 +21,15 @@ impl Publisher {
         let unstaged = unstaged_bytes.map_or(0, |bytes| unit.weigh(1, bytes));
         let mut has_room = true;
         self.filters.find(topic, |slot| {
-            let Subscriber { queue, staged, .. } = &mut self.subscribers[slot as usize];
+            let Recipient { queue, staged, .. } = &mut self.subscribers[slot as usize];
             has_room &=
                 queue.ask_for_room(&self.store, || unstaged + self.staging.lossless_weight(staged, unit));
         });
         has_room
     }
 
-    /// Follows a change of a subscriber's queue.
-    pub(super) fn update_room(&mut self, slot: u32) {
-        let Subscriber { queue, staged, .. } = &mut self.subscribers[slot as usize];
-        self.full_queues -= usize::from(queue.is_full());
-        self.has_new_room |=
-            queue.review_room(&self.store, || self.staging.lossless_weight(staged, self.store.unit()));
-        self.full_queues += usize::from(queue.is_full());
+    /// Returns whether a refused message has become worth another attempt since the last call.
+    pub(in crate::io::direct) fn take_new_room(&mut self) -> bool {
+        std::mem::take(&mut self.store.has_new_room)
     }
 }

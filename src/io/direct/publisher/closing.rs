@@ -10,7 +10,7 @@
 //!
 //! `protocol/fanout/publishing.rs` publishes the counts and the stop notice right after [`Publisher::allow_last`].
 
-use super::{Publisher, Subscriber};
+use super::{Publisher, Recipient};
 use crate::fanout::Pace;
 use crate::io::backlog::Backlog;
 use crate::io::direct::link::Links;
@@ -31,7 +31,7 @@ impl Publisher {
     /// Returns what the subscribers would miss if the process ended now, beyond what their links
     /// [have not delivered](Stream::undelivered).
     pub(in crate::io::direct) fn backlog(&self, links: &Links) -> Backlog {
-        let of_subscriber = |subscriber: &Subscriber| {
+        let of_subscriber = |subscriber: &Recipient| {
             let (messages, written) = subscriber.queue.position();
             // If its own queue is full, libzmq discards the content of a Unix socket whose other end has closed.
             let stream = subscriber.stream(links).filter(|_| !subscriber.is_direct);
@@ -43,6 +43,12 @@ impl Publisher {
             }
         };
         self.subscribers.iter().map(|(_, subscriber)| of_subscriber(subscriber)).sum()
+    }
+
+    /// Returns whether the stop notice, which may be staged, must wait for a subscriber's owed topics.
+    #[inline]
+    pub(super) fn must_defer_stop(&self, slot: u32) -> bool {
+        self.is_closing && !self.subscribers[slot as usize].replay.owed.is_empty()
     }
 
     /// Queues the rest of all replays of filters.

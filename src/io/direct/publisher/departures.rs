@@ -41,7 +41,6 @@ impl Publisher {
         if self.is_closing {
             self.store.free_abandoned(usize::MAX, pool);
         }
-        self.update_room(slot);
     }
 
     /// Drops the staged messages of a subscriber whose link can carry nothing more.

@@ -1,7 +1,7 @@
 //! What follows from a message that a queue drops, and the cuts that keep all queues within their total
 //! (`fanout/total.rs`).
 
-use super::{Publisher, Subscriber};
+use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
 use crate::fanout::{Name, TopicTexts, Version};
 use crate::io::shared::Shared;
@@ -13,7 +13,7 @@ const CUT_STEP_WEIGHT: usize = 256 << 10;
 /// queues would exceed their total further before a cut frees anything. With more, single calls of `publish` would take longer.
 const CUT_PACE: usize = 8;
 
-impl Subscriber {
+impl Recipient {
     /// Notes that the queue has dropped a message of the host, and returns the name that must take its place.
     #[inline]
     pub(super) fn note_drop(
@@ -103,7 +103,6 @@ impl Publisher {
         subscriber.replay.owed.put_before_marker();
         subscriber.dropped += dropped;
         self.dropped += dropped;
-        self.update_room(slot);
         self.list_replay(slot);
     }
 }

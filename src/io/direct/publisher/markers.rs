@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Publisher, Subscriber};
+use super::{Publisher, Recipient};
 use crate::fanout::Names;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
@@ -58,7 +58,7 @@ impl Markers {
     }
 }
 
-impl Subscriber {
+impl Recipient {
     /// Returns the pending marker, if it can be queued now.
     pub(super) fn due_marker(&self) -> Option<PendingMarker> {
         let pending = self.markers.pending?;
@@ -89,15 +89,29 @@ impl Publisher {
         for filter in cancelled {
             self.remove_filter(slot, &filter);
         }
-        let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
-        let marker = Marker { change, has_loss };
+        let has_loss = self.subscribers[slot as usize].markers.has_dropped;
+        let marker = if self.asks_to_confirm(slot) && change == ChangeId::FIRST {
+            Marker::PleaseConfirm
+        } else {
+            Marker::Change { change, has_loss }
+        };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        let Subscriber { queue, names, .. } = &mut self.subscribers[slot as usize];
+        let Recipient { queue, names, .. } = &mut self.subscribers[slot as usize];
         queue.note_marker();
         if let Some(names) = names {
             *names = Names::default();
         }
         self.write_queue(shared, links, slot, link);
+    }
+
+    /// Returns whether a subscriber has had drops, and a beacon is staged for it. The counts before a beacon reveal earlier drops on
+    /// the topics that the subscriber knows, so no marker needs to report those. A beacon stays in the buffer until all are served, so
+    /// this subscriber may have had it, or dropped it, before.
+    #[inline]
+    pub(super) fn take_drops_that_counts_reveal(&mut self, slot: u32) -> bool {
+        let Recipient { staged, markers, .. } = &mut self.subscribers[slot as usize];
+        let has_beacon = |beacon| staged.iter().any(|range| range.contains(&beacon));
+        self.staging.beacon.is_some_and(has_beacon) && std::mem::take(&mut markers.has_dropped)
     }
 
     /// Queues a control message for one subscriber, even if its queue is full. `emit` writes the envelope.

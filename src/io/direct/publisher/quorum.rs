@@ -95,7 +95,7 @@ impl Publisher {
         let connected = self.subscribers.len() - self.departed.len();
         if connected >= self.quorum.required && self.subscribers[slot as usize].joining == Joining::Done {
             let may_match = |topics: &mut Prefix| topics.starts_with(filter) || filter.starts_with(topics);
-            self.has_new_room |= self.quorum.awaited.take_if(may_match).is_some();
+            self.store.has_new_room |= self.quorum.awaited.take_if(may_match).is_some();
         }
     }
 }

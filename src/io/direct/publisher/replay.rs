@@ -19,9 +19,9 @@
 
 use std::collections::BTreeMap;
 
+use super::Publisher;
 use super::owed::OwedTopics;
-use super::{NO_UNSENT_LIMIT, Publisher};
-use crate::fanout::{Pace, ROUND_BYTES_MAX};
+use crate::fanout::Pace;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
@@ -121,20 +121,6 @@ impl Publisher {
             self.list_replay(slot);
         }
         !self.replays.is_empty()
-    }
-
-    /// Limits the kernel's unsent bytes to one round during a replay, and lifts the limit afterwards. Otherwise the kernel would
-    /// take round after round, and new messages would wait behind megabytes.
-    pub(super) fn limit_kernel_queue(&self, links: &Links, slot: u32) {
-        // `keep_latest` has a permanent limit of its own.
-        if self.keeps_latest {
-            return;
-        }
-        let subscriber = &self.subscribers[slot as usize];
-        let Some(stream) = subscriber.stream(links) else { return };
-        // A closing publisher has no new messages, and must hand over all that it can before its deadline.
-        let is_paced = !subscriber.replay.is_over() && !self.is_closing;
-        stream.limit_unsent(if is_paced { ROUND_BYTES_MAX as u32 } else { NO_UNSENT_LIMIT });
     }
 
     /// Queues the rest of the replays for a subscriber's filters, without pacing. A queue holds only store keys, so no

@@ -3,9 +3,11 @@
 //! A subscriber can skip to the newest message only if that is in its ring. If the ring holds just one or two camera
 //! frames, the newest waits at the publisher, and the subscriber gets older ones although it reads all that has arrived.
 
-use super::{Publisher, Subscriber};
+use super::{Publisher, Recipient};
 use crate::config::SharedMemory;
+use crate::io::direct::link::Link;
 use crate::io::memory_budget::connection_bytes;
+use crate::io::shared::Shared;
 use crate::logs::anonymous;
 use crate::wire::zmtp;
 
@@ -16,13 +18,21 @@ const MESSAGES_PER_TOPIC: usize = 8;
 const TOPICS_MAX: usize = 64;
 
 impl Publisher {
-    /// Notes that a subscriber's ring is full, before its staged messages are queued.
+    /// Looks at a subscriber's ring, before its staged messages are queued.
+    #[inline]
+    pub(super) fn check_ring(&self, shared: &Shared, link: &Link, slot: u32) {
+        if self.keeps_latest && link.has_rings() && link.is_full() {
+            self.note_full_ring(slot, shared.memory_budget.settings.ring_size());
+        }
+    }
+
+    /// Notes that a subscriber's ring is full.
     ///
     /// A message that streams through before the next of its topic does no harm. So the hint waits until the topic at the
     /// head of the queue comes again. The queue then has one message of each topic that was published in between.
     #[cold]
-    pub(super) fn note_full_ring(&self, slot: u32, ring_size: usize) {
-        let Subscriber { queue, staged, .. } = &self.subscribers[slot as usize];
+    fn note_full_ring(&self, slot: u32, ring_size: usize) {
+        let Recipient { queue, staged, .. } = &self.subscribers[slot as usize];
         let Some(oldest_topic) = queue.messages(&self.store).next().map(zmtp::head_of) else { return };
         let mut topics =
             staged.iter().cloned().flatten().map(|index| zmtp::head_of(self.staging.message_bytes(index)));

@@ -11,7 +11,7 @@
 
 use std::mem;
 
-use super::{NO_UNSENT_LIMIT, Publisher};
+use super::Publisher;
 use crate::fanout::{Contents, Fate, Unit};
 use crate::io::direct::link::Links;
 use crate::io::shared::{Quota, Shared};
@@ -20,11 +20,13 @@ use crate::logs::anonymous;
 /// The estimated cost of queueing one message, in written bytes. With less, a step that queues for many subscribers
 /// would overrun a strict budget. With more, it would end early and leave writes to later steps.
 const QUEUEING_BYTES: usize = 64;
-/// The lowest limit on unsent bytes in the kernel under `keep_latest`. With more, a slow subscriber would get more
-/// stale messages. With less, the kernel would run dry sooner between two turns.
-const LATEST_UNSENT_BYTES_MIN: usize = 16 << 10;
-/// The largest power of two that fits the `int` of the socket option.
-const LATEST_UNSENT_BYTES_MAX: usize = 1 << 30;
+
+/// How many bytes of a subscriber's staged messages were written. TLS holds those that the link has taken and its socket has not.
+#[derive(Clone, Copy, Default)]
+struct Taken {
+    by_link: usize,
+    by_socket: usize,
+}
 
 impl Publisher {
     /// Writes the staging buffer to its subscribers, as far as `quota` allows. Clears the buffer once all are served.
@@ -70,35 +72,20 @@ impl Publisher {
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
-        // The counts that precede a beacon reveal earlier drops on the topics that the subscriber knows, so no marker
-        // needs to report those. But a beacon stays in the buffer until all are served, so this subscriber may have had
-        // it, or dropped it, before.
-        let subscriber = &mut self.subscribers[slot as usize];
-        let has_beacon = |beacon| subscriber.staged.iter().any(|range| range.contains(&beacon));
-        let reveals_drops =
-            self.staging.beacon.is_some_and(has_beacon) && mem::take(&mut subscriber.markers.has_dropped);
+        let reveals_drops = self.take_drops_that_counts_reveal(slot);
         self.limit_unsent_for_latest(links, slot, link);
 
-        // The stop notice may be among the staged messages, and only `enqueue` keeps it behind the owed topics.
-        let must_defer_stop = self.is_closing && !self.subscribers[slot as usize].replay.owed.is_empty();
-        let writes_directly =
-            may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_buffered_output();
-        let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
-        let written = if writes_directly { links.write(shared, link, slices.clone()) } else { Some(0) };
-        let Some(written) = written else { return self.drop_staged(slot) };
-        if written == slices.map(<[u8]>::len).sum::<usize>() {
-            self.subscribers[slot as usize].staged.clear();
-            return;
-        }
-
-        if self.keeps_latest && links.all[link].has_rings() && links.all[link].is_full() {
-            self.note_full_ring(slot, shared.memory_budget.settings.ring_size());
-        }
-        let held_by_tls = links.all[link].unsent().min(written);
-        self.enqueue(shared, slot, (written, written - held_by_tls), reveals_drops);
+        let writes_directly = may_write && self.may_bypass_queue(links, slot, link);
+        let taken = if writes_directly {
+            self.write_directly(shared, links, slot, link)
+        } else {
+            Some(Taken::default())
+        };
+        let Some(taken) = taken else { return };
+        self.check_ring(shared, &links.all[link], slot);
+        self.enqueue(shared, slot, taken, reveals_drops);
         if writes_directly {
-            links.set_wants_room(shared, link, true);
-            return;
+            return links.set_wants_room(shared, link, true);
         }
         if may_write && !would_overflow && self.store.unit() == Unit::Bytes {
             self.write_step(shared, links, slot);
@@ -109,34 +96,37 @@ impl Publisher {
         }
     }
 
-    /// Under `keep_latest`, lets the kernel hold only about one staging buffer unsent, because a message in the kernel
-    /// can no longer be replaced. The limit only grows, in powers of two, so it costs few system calls.
+    /// Returns whether nothing must reach a subscriber before its staged messages.
     #[inline]
-    fn limit_unsent_for_latest(&mut self, links: &Links, slot: u32, link: u32) {
-        if !self.keeps_latest {
-            return;
+    fn may_bypass_queue(&self, links: &Links, slot: u32, link: u32) -> bool {
+        !self.has_queue(slot) && !links.all[link].has_buffered_output() && !self.must_defer_stop(slot)
+    }
+
+    /// Writes a subscriber's staged messages in one call. Returns how far that has come, or `None` if no message is left.
+    #[inline]
+    fn write_directly(
+        &mut self,
+        shared: &mut Shared,
+        links: &mut Links,
+        slot: u32,
+        link: u32,
+    ) -> Option<Taken> {
+        let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
+        let Some(by_link) = links.write(shared, link, slices.clone()) else {
+            self.drop_staged(slot);
+            return None;
+        };
+        if by_link == slices.map(<[u8]>::len).sum::<usize>() {
+            self.subscribers[slot as usize].staged.clear();
+            return None;
         }
-        let subscriber = &mut self.subscribers[slot as usize];
-        let Some(stream) = links.all[link].stream() else { return };
-        let bytes = self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES_MIN, LATEST_UNSENT_BYTES_MAX);
-        let limit = bytes.next_power_of_two() as u32;
-        if limit > subscriber.unsent_max {
-            stream.limit_unsent(limit);
-            subscriber.unsent_max = limit;
-        }
+        Some(Taken { by_link, by_socket: by_link.saturating_sub(links.all[link].unsent()) })
     }
 
     /// Writes a subscriber's queue, whatever the budget, until its staged messages fit or its socket is full.
     #[cold]
     fn make_room(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
-        // A replay limits the kernel's unsent bytes only for latency. That must not cost a message which the kernel
-        // could take. The limit of `keep_latest` stays, because there the host prefers fresh messages.
-        if self.retained.is_some()
-            && !self.keeps_latest
-            && let Some(stream) = self.subscribers[slot as usize].stream(links)
-        {
-            stream.limit_unsent(NO_UNSENT_LIMIT);
-        }
+        self.lift_limit_of_replay(links, slot);
         loop {
             let before = self.subscribers[slot as usize].queue.position();
             let is_drained = self.write_step(shared, links, slot);
@@ -148,15 +138,14 @@ impl Publisher {
         }
     }
 
-    /// Queues a subscriber's staged messages, and drops those that find no room. The link has taken their first
-    /// `taken` bytes, and its socket `sent` of those. `reveals_drops` says that earlier drops rely on the counts among
-    /// these messages.
+    /// Queues a subscriber's staged messages that its socket lacks, and drops those that find no room. `reveals_drops` says that
+    /// earlier drops rely on the counts among these messages.
     #[cold]
     fn enqueue(
         &mut self,
         shared: &mut Shared,
         slot: u32,
-        (mut taken, mut sent): (usize, usize),
+        Taken { by_link: mut taken, by_socket: mut sent }: Taken,
         reveals_drops: bool,
     ) {
         let subscriber = &mut self.subscribers[slot as usize];
@@ -208,7 +197,6 @@ impl Publisher {
         if has_overflowed {
             self.note_overflow();
         }
-        self.update_room(slot);
     }
 
     fn note_overflow(&self) {
@@ -259,7 +247,6 @@ impl Publisher {
         }
         let is_drained = self.subscribers[slot as usize].queue.is_empty();
 
-        self.update_room(slot);
         if !self.is_closing {
             self.list_replay(slot);
         } else if is_drained && self.refill_closing_queue(shared, slot) {

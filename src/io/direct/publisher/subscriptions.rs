@@ -125,7 +125,7 @@ impl Publisher {
             subscriber.replay.filters.remove(&serial);
             subscriber.markers.cancelled.remove(prefix);
             self.filters.remove(prefix, slot);
-            self.has_new_room |= subscriber.queue.end_wait();
+            subscriber.queue.end_wait(&mut self.store);
         }
     }
 

@@ -62,7 +62,7 @@ pub(crate) struct Path {
 pub(crate) struct RunIx(usize);
 
 #[derive(Debug)]
-pub(crate) struct Subscriber {
+pub(crate) struct Subscription {
     settings: Settings,
     filters: Filters,
     /// The last stamp that was given.
@@ -101,7 +101,7 @@ struct Run {
     topics: Topics,
 }
 
-impl Subscriber {
+impl Subscription {
     pub(crate) fn new(settings: Settings, filters: Vec<Vec<u8>>) -> Self {
         Self {
             settings,
@@ -344,9 +344,9 @@ mod tests {
         WatchTime::START.plus(Duration::from_secs(seconds))
     }
 
-    fn numbered(filters: &[&str]) -> Subscriber {
+    fn numbered(filters: &[&str]) -> Subscription {
         let filters = filters.iter().map(|it| it.as_bytes().to_vec()).collect();
-        Subscriber::new(Settings { channel: Some(1), ..Settings::default() }, filters)
+        Subscription::new(Settings { channel: Some(1), ..Settings::default() }, filters)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::wire::numbered::{ENVELOPE_BYTES_MAX, TOPICS_MAX};
 
 /// The settings that a publisher and a subscriber have in common.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Queue {
+pub(super) struct Common {
     pub(super) records_max: Option<u32>,
     pub(super) bytes_max: Option<u64>,
     pub(super) record_bytes_max: u32,
@@ -16,7 +16,7 @@ pub(super) struct Queue {
     pub(super) keeps_latest: bool,
 }
 
-impl Queue {
+impl Common {
     /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.
     pub(super) fn frames(self, core: &Core, slots: u32) -> Result<u32, RegisterError> {
         client_server::check_limit(self.record_bytes_max)?;
@@ -70,7 +70,7 @@ impl Queue {
 }
 
 /// Defines the builder methods that publishers and subscribers share.
-macro_rules! queues {
+macro_rules! common_settings {
     ($($end:ident)+) => {$(
         impl $end {
             /// Gives each record a sequence number within its topic, so that subscribers notice losses. Both ends must
@@ -105,7 +105,7 @@ macro_rules! queues {
             /// this for up to 64 disconnected runs, after which a new run displaces the oldest.
             #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {
-                self.queue.is_numbered = true;
+                self.common.is_numbered = true;
                 self
             }
 
@@ -149,7 +149,7 @@ macro_rules! queues {
             /// waiting records are delivered.
             #[doc(alias("conflation", "ZMQ_CONFLATE"))]
             pub fn keep_latest(mut self) -> Self {
-                self.queue.keeps_latest = true;
+                self.common.keeps_latest = true;
                 self
             }
 
@@ -166,7 +166,7 @@ macro_rules! queues {
             /// A publisher holds up to twice this number, so that a burst of this size always fits. On the direct
             /// transport, a subscriber has a queue only with [`keep_latest`](Self::keep_latest).
             pub fn queue_records_max(mut self, records: u32) -> Self {
-                self.queue.records_max = Some(records);
+                self.common.records_max = Some(records);
                 self
             }
 
@@ -191,11 +191,11 @@ macro_rules! queues {
             /// [`queue_records_max`](Self::queue_records_max), whose bound then holds too.
             /// On the direct transport, a subscriber has a queue only with `keep_latest`.
             pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {
-                (self.queue.bytes_max, self.queue.record_bytes_max) = (Some(bytes), record_bytes_max);
+                (self.common.bytes_max, self.common.record_bytes_max) = (Some(bytes), record_bytes_max);
                 self
             }
         }
     )+};
 }
 
-pub(super) use queues;
+pub(super) use common_settings;
