@@ -36,11 +36,6 @@ const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 /// The default bound of a send queue. It equals 128 records of 64 KiB, so only larger records wait sooner than without
 /// it. Less would slow a frame loop that sends much, and more would only cost memory.
 pub(crate) const SEND_QUEUE_BYTES_DEFAULT: u64 = 8 << 20;
-/// The default bound of a publisher's queue for each subscriber. Less would drop smaller bursts. More would let a slow
-/// subscriber fall further behind, and tie up more memory.
-const PUBLISHER_QUEUE_BYTES_DEFAULT: u64 = 64 << 20;
-/// The default length of a fanout queue that counts records.
-const PUBLISHED_RECORDS_DEFAULT: u16 = 1_000;
 
 /// The settings of an engine. [`EngineBuilder`](crate::EngineBuilder) sets and documents them.
 #[derive(Debug, Clone)]
@@ -57,9 +52,6 @@ pub(crate) struct Config {
     pub(crate) share_time_max: Duration,
 
     pub(crate) queue_frames_max: u16,
-    /// If the host has set this, a publisher's queues count records.
-    pub(crate) published_records_max: Option<u16>,
-    pub(crate) publisher_queue_bytes: u64,
     pub(crate) window_bytes_max: Option<u32>,
     pub(crate) window_budget_bytes: u64,
     pub(crate) pause_records_max: u32,
@@ -93,8 +85,6 @@ impl Default for Config {
             share_bytes_max: rotation::BYTES_DEFAULT,
             share_time_max: rotation::TIME_DEFAULT,
             queue_frames_max: 128,
-            published_records_max: None,
-            publisher_queue_bytes: PUBLISHER_QUEUE_BYTES_DEFAULT,
             window_bytes_max: None,
             window_budget_bytes: 256 << 20,
             pause_records_max: 10_000,
@@ -126,7 +116,6 @@ impl Config {
         bound("share_bytes_max", self.share_bytes_max, rotation::BYTES_MIN..=rotation::BYTES_MAX)?;
         bound_time("share_time_max", self.share_time_max, rotation::TIME_MIN..=rotation::TIME_MAX)?;
         bound("queue_frames_max", self.queue_frames_max.into(), 2..=10_000)?;
-        bound("published_records_max", self.published_records().into(), 2..=10_000)?;
         check_window(self.window_bytes_max)?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)?;
         bound("pause_records_max", self.pause_records_max.into(), 1..=1_000_000)?;
@@ -156,11 +145,6 @@ impl Config {
     pub(crate) fn caps(&self) -> Caps {
         let turn_time = self.receiving_time_max.unwrap_or(rotation::TURN_TIME_DEFAULT);
         Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time }
-    }
-
-    /// Returns the length of a fanout queue that counts records, unless its registration has set one.
-    pub(crate) fn published_records(&self) -> u32 {
-        self.published_records_max.unwrap_or(PUBLISHED_RECORDS_DEFAULT).into()
     }
 
     /// Returns the ceiling of a connection's window. `own` is the setting of its registration.

@@ -28,7 +28,7 @@ use crate::protocol::calls::Bursting;
 use crate::protocol::closing::host_state;
 use crate::state::Core;
 
-pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
+pub use builder::{EngineBuilder, OfferFlowControl, with_test_clock};
 
 /// The messaging engine: it owns your connections, and does their work whenever your loop gives it a turn.
 ///

@@ -313,9 +313,28 @@ pub enum RegisterError {
         "libzmq cannot retain records: choose the direct transport (`Transport::Direct`, `--transport direct`)"
     )]
     RetainNeedsDirect,
-    /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is not numbered.
-    #[error("report_caught_up needs a numbered channel")]
+    /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is [classic](crate::Subscriber::classic), or on
+    /// libzmq and not [numbered](crate::Subscriber::numbered).
+    #[error("report_caught_up needs sequence numbers: leave out `classic`, and on libzmq set `numbered`")]
     CatchUpNeedsNumbered,
+    /// A subscriber has no [`filter`](crate::Subscriber::filter), and so would receive nothing.
+    #[error(
+        "the subscriber of {channel} has no filter, and would get no record: `filter(b\"\")` takes all topics, and \
+         `filters_later()` begins without any"
+    )]
+    #[non_exhaustive]
+    NoFilter {
+        /// The subscriber's channel.
+        channel: ChannelName,
+    },
+    /// A publisher or a subscriber on the direct transport has [`queue_records_max`](crate::Publisher::queue_records_max).
+    #[error(
+        "the queues of the direct transport count bytes: set `queue_bytes_max` instead of `queue_records_max`"
+    )]
+    QueueRecordsNeedsLibzmq,
+    /// A publisher or a subscriber on libzmq has [`queue_bytes_max`](crate::Publisher::queue_bytes_max), but no limit on a record.
+    #[error("the queues of libzmq count records, so `queue_bytes_max` needs `message_bytes_max`")]
+    QueueBytesNeedsMessageBytes,
     /// A subscriber has [`backpressure`](crate::Subscriber::backpressure), which keeps every record, and
     /// [`keep_latest`](crate::Subscriber::keep_latest), which discards old ones.
     #[error("backpressure keeps every record and keep_latest discards old ones, so choose one of them")]
@@ -414,7 +433,7 @@ pub enum SendError {
     /// only if the client has announced support for that in its handshake.
     #[error("the other end does not take this kind of call")]
     Unsupported,
-    /// A topic of a numbered channel is longer than [`TOPIC_BYTES_MAX`], or the publisher already has [`TOPICS_MAX`]
+    /// A topic of a [numbered](crate::Publisher::numbered) publisher is longer than [`TOPIC_BYTES_MAX`], or the publisher already has [`TOPICS_MAX`]
     /// other topics.
     #[error("a numbered publisher has at most {TOPICS_MAX} topics, each of at most {TOPIC_BYTES_MAX} bytes")]
     TopicLimit,

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use crate::clock::TestClock;
 pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
-pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
+pub use crate::engine::{OfferFlowControl, with_test_clock};
 use crate::error::RegisterError;
 use crate::host::{Host, Outbox};
 pub use crate::io::Backlog;
@@ -82,8 +82,7 @@ pub fn longest_filter(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) 
 
 /// Returns how many new topics the numbered publisher of a channel can still take.
 pub fn topics_left(outbox: &Outbox<'_>, channel: &ChannelName) -> usize {
-    publishing::numbers(&outbox.core.topologies, channel)
-        .map_or(0, |numbers| TOPICS_MAX - numbers.counts.len())
+    publishing::topics(&outbox.core, channel).map_or(0, |topics| TOPICS_MAX - topics.len())
 }
 
 /// How often tokio and Python check the requests that wait for a worker. A request is declined in the last quarter of its time-out
@@ -107,7 +106,7 @@ pub mod parsers {
     use crate::wire::session::{OwnedPacket, Packet};
     pub use crate::wire::{
         Admission, AdmissionChange, BEACON_PAYLOAD, FanoutRecord, KeptAdmission, RESERVED_TOPIC, Record,
-        batch, calls, classify, credit, limit, numbered, session,
+        agreement, batch, calls, classify, credit, limit, numbered, session,
     };
 
     // A public method of these types would become part of the API, so functions stand in.

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::time::Duration;
 
+use super::bound::weigh;
 use super::pacing::{Action, Fill, Pacing};
 use crate::clock::ClockTime;
 
@@ -11,9 +12,18 @@ use crate::clock::ClockTime;
 const SHRINK_AFTER: Duration = Duration::from_secs(4);
 const KEPT_TOPICS: usize = 256;
 
+/// How much may wait, before it is delivered whatever else has arrived.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LatestBound {
+    pub(crate) topics_max: u32,
+    pub(crate) weight_max: usize,
+}
+
 /// What a feed must know of a record that it keeps.
 pub(crate) trait Record: Default {
     fn topic(&self) -> &[u8];
+    /// Returns the size of the frames that it keeps.
+    fn bytes(&self) -> usize;
     /// Returns whether it is a publisher's retained copy of a record that is accounted for.
     fn is_retained_copy(&self) -> bool;
     /// Returns whether two records of one topic are numbered, and have the same number.
@@ -37,6 +47,7 @@ struct Waiting<R> {
     /// How many records it has replaced.
     skipped: u64,
     topic_hash: u64,
+    weight: usize,
 }
 
 #[derive(Debug)]
@@ -49,18 +60,21 @@ pub(crate) struct Conflation<R> {
     delivered: u64,
     /// When the records last filled a quarter of `waiting`.
     filled_at: ClockTime,
-    topics_max: u32,
+    /// The weight of the waiting records.
+    weight: usize,
+    bound: LatestBound,
     pacing: Pacing,
 }
 
 impl<R: Record> Conflation<R> {
-    pub(super) fn new(topics_max: u32) -> Self {
+    pub(super) fn new(bound: LatestBound) -> Self {
         Self {
             waiting: VecDeque::new(),
             positions: HashMap::new(),
             delivered: 0,
             filled_at: ClockTime::START,
-            topics_max,
+            weight: 0,
+            bound,
             pacing: Pacing::default(),
         }
     }
@@ -88,7 +102,9 @@ impl<R: Record> Conflation<R> {
     pub(crate) fn advance(&mut self, now: ClockTime) -> Action {
         let fill = match self.waiting.len() {
             0 => Fill::Empty,
-            topics if topics <= self.topics_max as usize => Fill::Some,
+            topics if topics <= self.bound.topics_max as usize && self.weight <= self.bound.weight_max => {
+                Fill::Some
+            }
             _ => Fill::Overfull,
         };
         self.pacing.advance(fill, now)
@@ -107,12 +123,14 @@ impl<R: Record> Conflation<R> {
             self.filled_at = now;
         }
         let (topic_hash, end) = (self.positions.hasher().hash_one(topic), self.end());
+        let weight = weigh(1, record.bytes());
         let position = self.positions.entry(topic_hash).or_insert(end);
         let at = (*position - self.delivered) as usize;
         if self.waiting.get(at).is_none_or(|it| it.record.topic() != topic) {
             *position = end;
             let (at, skipped) = (self.waiting.len(), u64::from(records) - 1);
-            self.waiting.push_back(Waiting { record: R::default(), skipped, topic_hash });
+            self.waiting.push_back(Waiting { record: R::default(), skipped, topic_hash, weight });
+            self.weight += weight;
             return (Place::Vacant(&mut self.waiting[at].record), skipped);
         }
         let older = &mut self.waiting[at];
@@ -121,12 +139,14 @@ impl<R: Record> Conflation<R> {
         }
         let skipped = u64::from(records) - u64::from(older.record.is_retained_copy());
         older.skipped += skipped;
+        self.weight = self.weight + weight - std::mem::replace(&mut older.weight, weight);
         (Place::Older(&mut older.record), skipped)
     }
 
     /// Takes the record that has waited longest, and forgets its topic. Also returns how many records it has replaced.
     pub(super) fn take(&mut self) -> Option<(R, u64)> {
-        let Waiting { record, skipped, topic_hash } = self.waiting.pop_front()?;
+        let Waiting { record, skipped, topic_hash, weight } = self.waiting.pop_front()?;
+        self.weight -= weight;
         self.positions.remove(&topic_hash);
         self.delivered += 1;
         self.pacing.note_delivery(self.waiting.is_empty());
@@ -139,10 +159,10 @@ impl<R: Record> Conflation<R> {
         if let Some(record) = held {
             // This keeps the positions of the other records valid. The held one gets no entry there.
             self.delivered -= 1;
-            self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0 });
+            self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0, weight: 0 });
         }
         self.pacing.forget_socket();
-        std::mem::replace(self, Self::new(self.topics_max))
+        std::mem::replace(self, Self::new(self.bound))
     }
 
     /// Frees the room that only an earlier burst has needed.
@@ -173,6 +193,10 @@ pub(super) mod tests {
             &self.topic
         }
 
+        fn bytes(&self) -> usize {
+            100
+        }
+
         fn is_retained_copy(&self) -> bool {
             self.is_copy
         }
@@ -180,6 +204,10 @@ pub(super) mod tests {
         fn has_number_of(&self, other: &Self) -> bool {
             self.number == other.number
         }
+    }
+
+    pub(in crate::fanout) const fn topics(topics_max: u32) -> LatestBound {
+        LatestBound { topics_max, weight_max: usize::MAX }
     }
 
     /// Adds a quote that ends a frame of `records`, and returns how many that skips.
@@ -198,7 +226,7 @@ pub(super) mod tests {
     #[test]
     fn topics_leave_in_the_order_of_their_first_record_and_account_for_all_that_they_skip() {
         with_seeds(50, |dice, _| {
-            let (mut queue, mut order) = (Conflation::new(100), VecDeque::new());
+            let (mut queue, mut order) = (Conflation::new(topics(100)), VecDeque::new());
             let (mut published, mut delivered) = ([0; 8], [0; 8]);
             for _ in 0..300 {
                 let (topic, records) = (dice.below(8), 1 + dice.below(3) as u32);
@@ -217,7 +245,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_retained_copy_replaces_nothing_and_is_never_skipped() {
-        let (mut queue, copy) = (Conflation::new(100), Quote { topic: [1], number: 7, is_copy: true });
+        let (mut queue, copy) =
+            (Conflation::new(topics(100)), Quote { topic: [1], number: 7, is_copy: true });
         assert_eq!([add(&mut queue, 1, 7, 1), put(&mut queue, copy, 1)], [0, 0]);
         assert_eq!(queue.take(), Some((Quote { is_copy: false, ..copy }, 0)));
         assert_eq!([put(&mut queue, copy, 1), add(&mut queue, 1, 8, 1), add(&mut queue, 1, 9, 1)], [0, 0, 1]);
@@ -225,7 +254,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_successor_reads_its_own_socket_before_it_delivers() {
-        let mut queue = Conflation::new(100);
+        let mut queue = Conflation::new(topics(100));
         add(&mut queue, 1, 1, 1);
         queue.pacing().note_empty_socket(false, RealTime::START);
         assert_eq!(queue.advance(ClockTime::START), Action::Deliver);
@@ -233,18 +262,20 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn more_topics_than_the_limit_are_delivered_at_once() {
-        let mut queue = Conflation::new(2);
-        let actions = [1, 2, 3].map(|topic| {
-            add(&mut queue, topic, 1, 1);
-            queue.advance(ClockTime::START)
-        });
-        assert_eq!(actions, [Action::Read, Action::Read, Action::Deliver]);
+    fn more_topics_or_bytes_than_the_limit_are_delivered_at_once() {
+        for bound in [topics(2), LatestBound { weight_max: weigh(2, 200), ..topics(100) }] {
+            let mut queue = Conflation::new(bound);
+            let actions = [(1, 1), (2, 1), (2, 2), (3, 1)].map(|(topic, number)| {
+                add(&mut queue, topic, number, 1);
+                queue.advance(ClockTime::START)
+            });
+            assert_eq!(actions, [Action::Read, Action::Read, Action::Read, Action::Deliver]);
+        }
     }
 
     #[test]
     fn a_record_that_was_put_back_goes_first_and_stays() {
-        let mut queue = Conflation::new(100);
+        let mut queue = Conflation::new(topics(100));
         add(&mut queue, 1, 1, 1);
         add(&mut queue, 2, 1, 1);
         let held = queue.take().map(|(quote, _)| quote);

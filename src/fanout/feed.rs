@@ -1,12 +1,12 @@
 //! A *feed* is a subscriber's side of its connection to one publisher. It checks each frame, and decides which records the host gets.
 //!
-//! Fanout has no handshake beyond ZeroMQ's. A publisher is ready at its first valid frame, and an invalid frame ends the connection.
+//! Fanout has no handshake beyond ZeroMQ's, in which the ends agree on a [`Format`]. A publisher is ready at its first valid frame, and an invalid frame ends the connection.
 //!
-//! A *classic* publisher sends only records and beacons, and a plain ZeroMQ PUB socket only records. On a *numbered* channel, each frame
+//! A *classic* connection has only records and beacons, and a plain ZeroMQ PUB socket sends only records. On any other, each frame
 //! but the beacon is an *envelope*. It names the publisher's *run*, a random id of its registration. Most envelopes have records of one
 //! topic with their sequence numbers, or the *counts* of records that the topics have had. If a topic's last record was number 7, then
 //! record 10 shows a gap of two, and so does a count of 9. On the direct transport, a publisher also names each topic that it drops
-//! (`names.rs`).
+//! (`losses.rs`).
 //!
 //! Each new record that matches a filter must be delivered or reported as a gap. The expected number advances when an envelope is
 //! handled, which is before its delivery. So no later number reveals a record that is discarded here, and each such path reports the
@@ -17,9 +17,9 @@
 //!
 //! # Two connections to one publisher
 //!
-//! A host that dials two addresses of a numbered publisher gets two feeds of the same run. Their delays differ, so merging their
+//! A host that dials two addresses of a publisher gets two feeds of the same run. Their delays differ, so merging their
 //! sequence numbers would show false gaps. Therefore only one is *active*. The others are *standbys*, whose records and counts are read
-//! and ignored. A standby takes over at its next envelope once the active connection has ended, or has been silent for 6 s.
+//! and ignored. A standby takes over at its next envelope or beacon once the active connection has ended, or has been silent for 6 s.
 
 mod catching_up;
 mod draining;
@@ -38,7 +38,8 @@ use super::gaps::{Novelty, Topics};
 use super::publisher_info::PublisherInfo;
 use super::subscription::{Path, RunIx, Settings, Subscription};
 use crate::clock::{WATCH_STEP, WatchTime};
-use crate::wire::numbered::{self, ChangeId, Content, EnvelopeError};
+use crate::wire::agreement::{Format, Numbering};
+use crate::wire::numbered::{self, ChangeId, ChangedCount, Content, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
 
 /// What a feed needs to know of a ZeroMQ message from its publisher.
@@ -67,6 +68,8 @@ pub(crate) enum FrameKind<'a> {
 pub(crate) enum Fault {
     Malformed,
     NotNumbered,
+    /// The connection is classic, and the publisher sends envelopes.
+    Numbered,
     OtherChannel,
 }
 
@@ -94,6 +97,11 @@ pub(crate) struct Batch {
     pub(crate) is_copy: bool,
 }
 
+impl Batch {
+    /// Stands for the sequence number of a record that has none. Real ones begin at 1.
+    pub(crate) const UNNUMBERED: u64 = 0;
+}
+
 /// The start of a pause, in which the connection is not read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pause {
@@ -116,12 +124,18 @@ impl Pause {
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Feed<R> {
     path: Path,
+    /// The subscriber's setting.
+    numbering: Numbering,
+    /// What the publisher is expected to send. The handshake can change that.
+    format: Format,
     /// Set from the publisher's first valid frame until the host is told of its loss.
     source: Option<Arc<PublisherInfo>>,
-    /// The run of a numbered publisher, from its first envelope on.
+    /// The run of the publisher, from its first envelope on.
     run: Option<u64>,
     /// Whether the publisher has sent a beacon.
     has_beacon: bool,
+    /// Whether it has sent a classic record.
+    has_record: bool,
     /// Whether the beacon's filter was left out, because the publisher greets, and the empty filter brings beacons anyway.
     lacks_beacon_filter: bool,
     /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
@@ -142,6 +156,9 @@ impl<R: Record> Feed<R> {
     pub(crate) fn new(path: Path, settings: &Settings) -> Self {
         Self {
             path,
+            numbering: settings.numbering,
+            format: Format::expected(Numbering::Off, settings.numbering),
+            has_record: false,
             source: None,
             run: None,
             has_beacon: false,
@@ -152,7 +169,7 @@ impl<R: Record> Feed<R> {
             is_standby: false,
             lacks_counts: false,
             pause: None,
-            conflation: settings.topics_max.map(|topics_max| Box::new(Conflation::new(topics_max))),
+            conflation: settings.latest.map(|bound| Box::new(Conflation::new(bound))),
         }
     }
 
@@ -161,12 +178,28 @@ impl<R: Record> Feed<R> {
         self.source.as_ref()
     }
 
-    /// Names the publisher once it is ready, or forgets it when it is lost.
-    pub(crate) fn replace_source(
-        &mut self,
-        source: Option<Arc<PublisherInfo>>,
-    ) -> Option<Arc<PublisherInfo>> {
-        std::mem::replace(&mut self.source, source)
+    /// Names the publisher once it is ready.
+    pub(crate) fn set_source(&mut self, source: Arc<PublisherInfo>) {
+        self.source = Some(source);
+    }
+
+    /// Forgets the publisher, and returns it for the event of its loss.
+    pub(crate) fn end(&mut self, cx: &mut Context<'_>) -> Option<Arc<PublisherInfo>> {
+        if let Some(run) = self.run {
+            cx.subscriber.note_lost(run, self.path);
+        }
+        self.source.take()
+    }
+
+    /// Notes what the publisher has said in its handshake, and returns the format that follows.
+    pub(crate) fn meet(&mut self, publisher: Numbering) -> Format {
+        self.format = Format::expected(publisher, self.numbering);
+        self.format
+    }
+
+    #[inline]
+    pub(crate) fn format(&self) -> Format {
+        self.format
     }
 
     #[inline]
@@ -185,14 +218,15 @@ impl<R: Record> Feed<R> {
     /// publisher knows every filter. A record proves only that the publisher knows one.
     ///
     /// An XPUB that `greets` each subscription under its topic would answer the beacon's filter with a malformed beacon. Once that has
-    /// happened, a classic subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful publisher
+    /// happened, a subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful publisher
     /// would take it for a plain SUB, and not cap TCP's retransmissions.
     ///
     /// If the subscriber `has_own_drain`, the feed sets none of the host's filters, and begins as drained.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, greets: bool, has_own_drain: bool) {
-        let (filters, is_numbered) = (cx.subscriber.filters(), cx.subscriber.is_numbered());
-        if is_numbered {
-            catching_up::join(cx.effects);
+        let (filters, is_numbered) = (cx.subscriber.filters(), self.numbering == Numbering::Always);
+        // If the ends agree instead, the handshake sends these.
+        for (prefix, is_wanted) in numbered::joining_filters().filter(|_| is_numbered) {
+            if is_wanted { cx.effects.subscribe(&prefix) } else { cx.effects.cancel(&prefix) }
         }
         if has_own_drain {
             self.drain = Some(Drain::done(cx.now));
@@ -237,31 +271,69 @@ impl<R: Record> Feed<R> {
         frame: Frame<'a>,
     ) -> Result<FrameKind<'a>, Fault> {
         let Settings { channel, bytes_max, .. } = *cx.subscriber.settings();
-        if let Some(drain) = &mut self.drain {
-            drain.note_frame(frame.topic, cx.now);
-        }
         let class = classify(frame.topic, frame.parts + 1, frame.first_part);
         if class != FanoutRecord::Application && !self.has_beacon {
             self.note_first_beacon(cx.effects, class == FanoutRecord::Beacon);
         }
-        if class == FanoutRecord::Malformed || frame.is_truncated {
-            return Err(Fault::Malformed);
-        }
-        let envelope = match (channel, class, frame.first_part) {
-            (None, ..) if bytes_max != 0 && frame.bytes > bytes_max => return Err(Fault::Malformed),
-            (None, FanoutRecord::Application, _) => return Ok(FrameKind::Record),
-            (None, ..) => return Ok(FrameKind::Beacon),
-            // A numbered publisher sends its counts before each beacon, so its run is known by now.
-            (Some(_), FanoutRecord::Beacon, _) if self.run.is_some() => return Ok(FrameKind::Beacon),
-            (Some(_), FanoutRecord::Application, Some(envelope)) if frame.parts == 1 => envelope,
-            (Some(_), ..) => return Err(Fault::NotNumbered),
-        };
-        match numbered::parse(frame.topic, envelope, bytes_max) {
-            Err(EnvelopeError::NotNumbered) => Err(Fault::NotNumbered),
-            Ok((source, _)) if Some(source.channel) != channel => Err(Fault::OtherChannel),
-            Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => {
-                Ok(FrameKind::Envelope(content))
+        let kind = match (self.format, class, frame.first_part) {
+            _ if class == FanoutRecord::Malformed || frame.is_truncated => return Err(Fault::Malformed),
+            (Format::Classic, FanoutRecord::Application, _) => self.check_record(frame, bytes_max)?,
+            (Format::Classic, ..) => FrameKind::Beacon,
+            // An idle connection has nothing else that could show a standby that its turn has come.
+            (Format::Agreed, FanoutRecord::Beacon, _) if self.run.is_some() => {
+                FrameKind::Envelope(Content::Changed(&[]))
             }
+            // A numbered publisher sends its counts before each beacon, so its run is known by now.
+            (_, FanoutRecord::Beacon, _) if self.run.is_some() => FrameKind::Beacon,
+            (_, FanoutRecord::Application, Some(envelope)) if frame.parts == 1 => {
+                FrameKind::Envelope(self.check_envelope(frame.topic, envelope, channel, bytes_max)?)
+            }
+            _ => return Err(Fault::NotNumbered),
+        };
+        // Beacons and counts do not restart a drain's quiet time, because they keep coming after the cancel.
+        if let Some(drain) = &mut self.drain
+            && matches!(
+                kind,
+                FrameKind::Record | FrameKind::Envelope(Content::Records { .. } | Content::Unnumbered { .. })
+            )
+        {
+            drain.note_record(cx.now);
+        }
+        Ok(kind)
+    }
+
+    /// Checks a record of a classic connection.
+    ///
+    /// A numbered publisher that cannot agree shows only by its envelopes. All its records are envelopes, so the first one tells, and
+    /// no later payload of a classic publisher can end the connection. Behind a proxy, it may be one of several publishers, and then
+    /// shows by its status.
+    #[inline]
+    fn check_record<'a>(&mut self, frame: Frame<'_>, bytes_max: usize) -> Result<FrameKind<'a>, Fault> {
+        let is_first = !std::mem::replace(&mut self.has_record, true);
+        if (is_first || frame.topic == STATUS_TOPIC)
+            && frame.parts == 1
+            && frame.first_part.is_some_and(|part| numbered::parse(frame.topic, part, 0).is_ok())
+        {
+            return Err(Fault::Numbered);
+        }
+        if bytes_max != 0 && frame.bytes > bytes_max { Err(Fault::Malformed) } else { Ok(FrameKind::Record) }
+    }
+
+    #[inline]
+    fn check_envelope<'a>(
+        &mut self,
+        topic: &[u8],
+        envelope: &'a [u8],
+        channel: u32,
+        bytes_max: usize,
+    ) -> Result<Content<'a>, Fault> {
+        match numbered::parse(topic, envelope, bytes_max) {
+            Err(EnvelopeError::NotNumbered) => Err(Fault::NotNumbered),
+            Ok((_, content)) if self.format != Format::Agreed && content.needs_agreement(topic) => {
+                Err(Fault::Malformed)
+            }
+            Ok((source, _)) if source.channel != channel => Err(Fault::OtherChannel),
+            Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => Ok(content),
             Ok(_) | Err(EnvelopeError::Malformed) => Err(Fault::Malformed),
         }
     }
@@ -302,8 +374,27 @@ impl<R: Record> Feed<R> {
                     return Step::Deliver(Batch { records: count, last, is_copy: novelty == Novelty::Copy });
                 }
             }
+            Content::Unnumbered { count } => {
+                return Step::Deliver(Batch { records: count, last: Batch::UNNUMBERED, is_copy: false });
+            }
+            Content::Missed(records) => {
+                (records > 0).then(|| (Arc::default(), records)).into_iter().for_each(report)
+            }
             // After a drain has found the end of the stream, counts include records that the host no longer wants.
-            Content::Counts { topic, counts } if !self.has_ended() => {
+            Content::Counts { .. } | Content::Changed(_) if self.has_ended() => {}
+            Content::Changed(counts) => {
+                let topics = cx.subscriber.topics(run);
+                counts
+                    .iter()
+                    .filter_map(|count| topics.note_changed(ChangedCount::of(*count)))
+                    .for_each(report);
+            }
+            Content::Counts { topic, counts } if self.format == Format::Agreed => {
+                if !counts.is_empty() {
+                    cx.subscriber.topics(run).note_announcement(topic as usize);
+                }
+            }
+            Content::Counts { topic, counts } => {
                 let counts = counts.as_chunks::<8>().0.iter().map(|&bytes| u64::from_be_bytes(bytes));
                 cx.subscriber.topics(run).note_counts(topic as usize, counts, report);
                 self.lacks_counts = false;
@@ -314,7 +405,7 @@ impl<R: Record> Feed<R> {
                     topics.note_dropped_envelope(topic, first).into_iter().for_each(&mut report);
                 }
             }
-            Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
+            Content::Stopped | Content::Marker(_) => {}
         }
         Step::Nothing
     }
@@ -328,20 +419,18 @@ impl<R: Record> Feed<R> {
         self.active_run(subscriber).map(|run| subscriber.topics(run))
     }
 
-    /// Accounts for records that were read, but that the host does not get because the connection has ended. A numbered channel
-    /// reports them as a gap, and a classic one only counts them. A retained copy counts as no record.
+    /// Accounts for records that were read, but that the host does not get because the connection has ended. A classic connection
+    /// only counts them, and any other reports them as a gap. A retained copy counts as no record.
     #[cold]
     pub(crate) fn on_dropped(&mut self, cx: &mut Context<'_>, topic: &[u8], records: u32) {
         if let Some(run) = self.run {
             cx.subscriber.want_copy(run, topic);
         }
         if records > 0 && self.source.is_some() {
-            cx.effects.push(if cx.subscriber.reports_gaps_of(topic) {
-                Effect::Gap((topic.into(), records.into()))
-            } else if cx.subscriber.filters().fit(topic) {
-                Effect::Unadmitted(records)
-            } else {
-                Effect::Unsubscribed(records)
+            cx.effects.push(match self.run {
+                _ if !cx.subscriber.filters().fit(topic) => Effect::Unsubscribed(records),
+                Some(_) => Effect::Gap((topic.into(), records.into())),
+                None => Effect::Unadmitted(records),
             });
         }
     }
@@ -365,7 +454,7 @@ impl<R: Record> Feed<R> {
     /// Takes the record that has waited longest, and reports those that it has replaced as a gap.
     pub(crate) fn take_latest(&mut self, cx: &mut Context<'_>) -> Option<R> {
         let (record, skipped) = self.conflation()?.take()?;
-        if let Some(run) = self.run.filter(|_| skipped > 0 && cx.subscriber.reports_gaps_of(record.topic())) {
+        if let Some(run) = self.run.filter(|_| skipped > 0 && cx.subscriber.filters().fit(record.topic())) {
             cx.effects.push(Effect::Gap((cx.subscriber.shared_name(run, record.topic()), skipped)));
         }
         Some(record)
@@ -399,19 +488,31 @@ impl<R: Record> Feed<R> {
         Some(self.conflation()?.hand_over(held()))
     }
 
-    /// Makes this feed the active one, with the records that were `waiting` in its predecessor. A former standby asks for all retained
-    /// records again, because it may have ignored some that the predecessor never brought.
-    pub(crate) fn take_over(&mut self, cx: &mut Context<'_>, waiting: Option<Conflation<R>>) {
+    /// Makes this feed the active one, with the records that were `waiting` in the `previous` one. A former standby asks for all retained
+    /// records again, because it may have ignored some that its predecessor never brought.
+    pub(crate) fn take_over(&mut self, cx: &mut Context<'_>, previous: Path, waiting: Option<Conflation<R>>) {
         if let Some(waiting) = waiting {
             self.conflation = Some(Box::new(waiting));
         }
-        if std::mem::take(&mut self.is_standby) {
-            self.lacks_counts = true;
-            if cx.is_live && self.has_markers() {
-                cx.effects.send_empty_change(ChangeId::REPEAT);
-            }
+        let was_standby = std::mem::take(&mut self.is_standby);
+        if was_standby && cx.is_live && self.has_markers() {
+            cx.effects.send_empty_change(ChangeId::REPEAT);
+        }
+        let gets_counts = previous != self.path && self.ask_for_counts(cx);
+        if was_standby {
+            self.lacks_counts = !gets_counts;
             self.ask_for_new_marker(cx);
         }
+    }
+
+    /// Asks an agreed publisher for the counts of all topics that match, which it sends only on request. Returns whether they will
+    /// come, at the latest before the marker of a drain.
+    fn ask_for_counts(&self, cx: &mut Context<'_>) -> bool {
+        let asks = self.format == Format::Agreed && cx.is_live && !self.is_cancelled();
+        if asks {
+            cx.effects.send_empty_change(ChangeId::RECOUNT);
+        }
+        asks
     }
 
     // ---- Pauses ----

@@ -1,4 +1,4 @@
-//! Gap detection: follows the sequence numbers of each topic in one *run* (lifetime) of a numbered publisher. This
+//! Gap detection: follows the sequence numbers of each topic in one *run* (lifetime) of a publisher. This
 //! module must not know a connection.
 //!
 //! A topic's numbers *jump* when a record or a count lies beyond the number that is expected next. That means either
@@ -25,13 +25,17 @@ use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::by_topic::ByTopic;
 use crate::collections::bytes::are_equal;
-use crate::wire::numbered::COUNTS_MAX;
+use crate::wire::numbered::{COUNTS_MAX, ChangedCount};
 
 /// A publisher that confirms no filter has a new one by its second count afterwards, at least 5 s later. The first count
 /// may have crossed the filter, so with fewer, the expected jump could be reported as a gap. With more, a real gap could
 /// pass for that jump for longer.
 const COUNTS_IN_DOUBT: u8 = 2;
+/// How many new topics each search by name adds to the index. More would lengthen a change of filters. With fewer, more changes would
+/// have to scan the rest.
+const INDEXED_PER_SEARCH: usize = 1_024;
 
 /// Records of a topic that never arrived.
 pub(crate) type Gap = (Arc<[u8]>, u64);
@@ -68,8 +72,13 @@ pub(super) enum Interest {
 /// What a record or a count shows of a topic.
 #[derive(Clone, Copy)]
 enum Sighting {
-    Record { has_jumped: bool },
+    Record {
+        has_jumped: bool,
+    },
+    /// A count that comes with each beacon.
     Count,
+    /// A count of an agreed connection, which comes at no fixed time.
+    ChangedCount,
 }
 
 /// What follows from a [`Sighting`] beyond the expected number.
@@ -117,8 +126,9 @@ impl Interest {
         match (self, sighting) {
             (Self::Continuous | Self::Unchecked, _) => (Self::Continuous, Jump::Gap),
             (Self::Removed { .. }, Sighting::Record { .. }) => (self, Jump::Expected),
-            (Self::Removed { .. }, Sighting::Count) => (self, Jump::Unfinished),
+            (Self::Removed { .. }, Sighting::Count | Sighting::ChangedCount) => (self, Jump::Unfinished),
             (Self::Returning { filter, .. }, _) if filter <= confirmed => (Self::Continuous, Jump::Expected),
+            (Self::Returning { .. }, Sighting::ChangedCount) => (self, Jump::Unfinished),
             (Self::Returning { jumps: 1, .. }, Sighting::Record { has_jumped: true })
             | (Self::Returning { counts_left: 1, .. }, Sighting::Count) => (Self::Continuous, Jump::Expected),
             (Self::Returning { jumps, filter, counts_left }, Sighting::Record { has_jumped }) => (
@@ -137,6 +147,8 @@ struct Topic {
     name: Arc<[u8]>,
     /// How many records the topic has had, as far as they were delivered, reported or not wanted.
     seen: u64,
+    /// How many of those came before the first that was delivered or reported.
+    before_first: u64,
     interest: Interest,
     /// Whether the host has missed the last of them, or has removed its filter since. It then wants a retained copy.
     lacks_last: bool,
@@ -160,23 +172,30 @@ impl Topic {
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     /// A topic is known from its first record on, or from when its publisher names it in place of a dropped one.
-    known: Vec<Option<Topic>>,
-    /// The index of each known topic, so that a filter finds its topics.
+    known: ByTopic<Option<Topic>>,
+    len: usize,
+    /// The index of each known topic but the `unindexed` ones, so that a filter finds its topics.
     indexes: BTreeMap<Arc<[u8]>, u32>,
+    /// The newest topics. Only a search indexes them, because that costs more than a record, and most subscribers never search.
+    unindexed: Vec<u32>,
     /// Whether a faulty publisher has given one name two indexes. Changes of filters then reach only the later one.
     has_aliases: bool,
     /// The first count of each topic, or `u64::MAX`. It shows whether records were lost before the first that arrives.
     first_counts: Vec<u64>,
-    /// Whether `first_counts` has reached the publisher's last topic. All further topics have then begun since.
-    has_all_first_counts: bool,
+    /// The index from which on all topics have begun since the first counts.
+    new_from: Option<usize>,
     /// The stamp up to which the publisher has confirmed the filters.
     confirmed: u64,
 }
 
 impl Topics {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
     #[inline]
     pub(super) fn knows(&self, index: u32) -> bool {
-        self.known.get(index as usize).is_some_and(Option::is_some)
+        self.known.get(index).is_some_and(Option::is_some)
     }
 
     /// Adds a topic whose first record has arrived, behind `before` that have not. Those are a gap only if the topic
@@ -190,31 +209,38 @@ impl Topics {
         was_always_wanted: bool,
     ) {
         let at = index as usize;
-        let first_count = self.first_counts.get(at).copied().or(self.has_all_first_counts.then_some(0));
+        let first_count =
+            self.first_counts.get(at).copied().or(self.new_from.filter(|new| at >= *new).map(|_| 0));
         let seen = first_count.filter(|_| was_always_wanted).map_or(before, |count| count.min(before));
-        let name = Arc::<[u8]>::from(name);
-        self.has_aliases |= self.indexes.insert(name.clone(), index).is_some();
-        if self.known.len() <= at {
-            self.known.resize_with(at + 1, || None);
-        }
-        self.known[at] = Some(Topic { name, seen, interest, lacks_last: true });
+        *self.known.entry(index) =
+            Some(Topic { name: name.into(), seen, before_first: seen, interest, lacks_last: true });
+        self.len += 1;
+        self.unindexed.push(index);
     }
 
     /// Returns whether the record that follows `before` others is the expected one of a topic that a filter matches.
-    /// [`Self::note_records`] then finds it new, and finds no gap.
+    /// [`Self::note_records`] would then find it new, and find no gap.
     #[inline(always)]
     pub(crate) fn expects(&self, index: u32, name: &[u8], before: u64) -> bool {
-        let Some(Some(topic)) = self.known.get(index as usize) else { return false };
+        let Some(Some(topic)) = self.known.get(index) else { return false };
         topic.seen == before
             && topic.interest == Interest::Continuous
             && are_equal(&topic.name, name)
             && !self.has_aliases
     }
 
+    /// Notes the record that a topic [expects](Self::expects).
+    #[inline(always)]
+    pub(crate) fn note_expected(&mut self, index: u32) {
+        if let Some(Some(topic)) = self.known.get_mut(index) {
+            (topic.seen, topic.lacks_last) = (topic.seen + 1, false);
+        }
+    }
+
     /// Notes the records of one envelope of a known topic. Returns what they are, and the gap before them.
     #[inline(always)]
     pub(crate) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (Novelty, Option<Gap>) {
-        let Some(Some(topic)) = self.known.get_mut(index as usize) else { return (Novelty::Duplicate, None) };
+        let Some(Some(topic)) = self.known.get_mut(index) else { return (Novelty::Duplicate, None) };
         let novelty = if numbers.start >= topic.seen {
             Novelty::New
         } else if topic.lacks_last && numbers == (topic.seen - 1..topic.seen) {
@@ -232,7 +258,11 @@ impl Topics {
     /// Notes that the publisher has dropped the envelope of a known topic that follows `before` records, and returns the gap in
     /// front of it. The envelope counts as a sighting, so a jump that is expected ends there, and the next sighting shows the drop.
     pub(super) fn note_dropped_envelope(&mut self, index: u32, before: u64) -> Option<Gap> {
-        let topic = self.known.get_mut(index as usize)?.as_mut()?;
+        let topic = self.known.get_mut(index)?.as_mut()?;
+        // Under `keep_latest`, the record that has replaced the topic's first one has come ahead of its name.
+        if before < topic.before_first && topic.interest == Interest::Continuous {
+            return Some((topic.name.clone(), std::mem::replace(&mut topic.before_first, before) - before));
+        }
         let has_jumped = before > topic.seen;
         topic.lacks_last |= has_jumped;
         topic.advance(Sighting::Record { has_jumped }, before, self.confirmed)
@@ -246,33 +276,51 @@ impl Topics {
         counts: impl ExactSizeIterator<Item = u64>,
         mut report: impl FnMut(Gap),
     ) {
-        if !self.has_all_first_counts {
+        if self.new_from.is_none() {
             self.first_counts.resize(self.first_counts.len().max(first + counts.len()), u64::MAX);
             // Only the last envelope of counts is not full.
-            self.has_all_first_counts = (1..COUNTS_MAX).contains(&counts.len());
+            self.new_from = (1..COUNTS_MAX).contains(&counts.len()).then_some(self.first_counts.len());
         }
         for (index, count) in (first..).zip(counts) {
             if let Some(first_count) = self.first_counts.get_mut(index) {
                 *first_count = count.min(*first_count);
             }
-            let Some(Some(topic)) = self.known.get_mut(index) else { continue };
-            topic.lacks_last |= count > topic.seen;
-            if let Some(gap) = topic.advance(Sighting::Count, count, self.confirmed) {
-                report(gap);
-            }
+            self.note_count(index as u32, count, Sighting::Count).into_iter().for_each(&mut report);
         }
+    }
+
+    /// Notes the announcement of an agreed connection: the topics from this index on have had no record yet.
+    pub(super) fn note_announcement(&mut self, unused: usize) {
+        self.new_from.get_or_insert(unused);
+    }
+
+    /// Notes a count of an agreed connection, and returns the gap that it shows.
+    pub(super) fn note_changed(&mut self, ChangedCount { topic, count }: ChangedCount) -> Option<Gap> {
+        self.note_count(topic, count, Sighting::ChangedCount)
+    }
+
+    #[inline]
+    fn note_count(&mut self, index: u32, count: u64, sighting: Sighting) -> Option<Gap> {
+        let topic = self.known.get_mut(index)?.as_mut()?;
+        topic.lacks_last |= count > topic.seen;
+        topic.advance(sighting, count, self.confirmed)
     }
 
     /// Notes that the last records of a topic were read, and did not reach the host.
     pub(super) fn note_dropped(&mut self, name: &[u8]) {
-        if let Some(topic) = self.indexes.get(name).and_then(|index| self.known[*index as usize].as_mut()) {
+        if let Some(topic) = self.find(name) {
             topic.lacks_last = true;
         }
     }
 
+    /// Lets the retained copy of each topic's last record reach the host once more.
+    pub(super) fn want_all_copies(&mut self) {
+        self.known.values_mut().flatten().for_each(|topic| topic.lacks_last = true);
+    }
+
     /// Returns the shared name of a known topic.
-    pub(super) fn name(&self, name: &[u8]) -> Option<Arc<[u8]>> {
-        self.indexes.get_key_value(name).map(|(known, _)| known.clone())
+    pub(super) fn name(&mut self, name: &[u8]) -> Option<Arc<[u8]>> {
+        self.find(name).map(|topic| topic.name.clone())
     }
 
     /// Notes that the host has added the filter `prefix`, with this stamp.
@@ -297,21 +345,41 @@ impl Topics {
 
     /// Notes that the publisher has the filters back that a drain had cancelled.
     pub(super) fn note_resumed(&mut self) {
-        for topic in self.known.iter_mut().flatten().filter(|it| it.interest == Interest::Continuous) {
+        for topic in self.known.values_mut().flatten().filter(|it| it.interest == Interest::Continuous) {
             topic.interest = Interest::Unchecked;
         }
     }
 
     /// Returns whether a topic may have a gap from an earlier drain that nothing has shown yet.
     pub(super) fn has_unchecked(&self) -> bool {
-        self.known.iter().flatten().any(|topic| topic.interest == Interest::Unchecked)
+        self.known.values().flatten().any(|topic| topic.interest == Interest::Unchecked)
+    }
+
+    fn index_some(&mut self) {
+        for index in self.unindexed.drain(self.unindexed.len().saturating_sub(INDEXED_PER_SEARCH)..) {
+            if let Some(Some(topic)) = self.known.get(index) {
+                self.has_aliases |= self.indexes.insert(topic.name.clone(), index).is_some();
+            }
+        }
+    }
+
+    fn find(&mut self, name: &[u8]) -> Option<&mut Topic> {
+        self.index_some();
+        let has_name =
+            |index: &&u32| matches!(self.known.get(**index), Some(Some(topic)) if *topic.name == *name);
+        let index = *self.indexes.get(name).or_else(|| self.unindexed.iter().rfind(has_name))?;
+        self.known.get_mut(index)?.as_mut()
     }
 
     /// Calls `change` with each known topic that begins with `prefix`.
     fn visit(&mut self, prefix: &[u8], mut change: impl FnMut(&mut Topic)) {
+        self.index_some();
         let from_prefix = self.indexes.range::<[u8], _>((Included(prefix), Unbounded));
-        for (_, &index) in from_prefix.take_while(|(name, _)| name.starts_with(prefix)) {
-            if let Some(topic) = &mut self.known[index as usize] {
+        let indexed = from_prefix.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, index)| index);
+        for &index in indexed.chain(&self.unindexed) {
+            if let Some(Some(topic)) = self.known.get_mut(index)
+                && topic.name.starts_with(prefix)
+            {
                 change(topic);
             }
         }
@@ -342,6 +410,8 @@ mod tests {
             (returning(1, 2), JUMP, 4, Continuous, Jump::Expected),
             (returning(2, 2), Sighting::Count, 4, returning(2, 1), Jump::Unfinished),
             (returning(2, 1), Sighting::Count, 4, Continuous, Jump::Expected),
+            (returning(2, 1), Sighting::ChangedCount, 4, returning(2, 1), Jump::Unfinished),
+            (returning(2, 2), Sighting::ChangedCount, 5, Continuous, Jump::Expected),
             (returning(2, 2), NEXT, 5, Continuous, Jump::Expected),
             (returning(2, 2), Sighting::Count, 5, Continuous, Jump::Expected),
         ];

@@ -20,16 +20,18 @@
 //! These are its queues on the direct transport: what each takes, drops and keeps. They know no filter. `io/direct/publisher.rs`
 //! offers them the messages that a socket has not taken, and writes those later.
 //!
-//! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several on a numbered
-//! channel. A *control message*, such as a beacon, carries none.
+//! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several.
+//! A *control message*, such as a beacon, carries none.
 //!
 //! | module | job |
 //! |---|---|
-//! | `bound` | the size of a queue, in messages or in bytes |
+//! | `topic_table` | the topics and their counts, also on libzmq |
+//! | `bound` | the size of a queue |
 //! | `store` | the one copy of each message, which all queues share |
 //! | `queue` | the queue to one subscriber |
 //! | `total` | chooses the queues to cut, so that stalled subscribers share their memory |
-//! | `names` | names the topics that a queue drops, so that its subscriber can report gaps |
+//! | `losses` | tells a subscriber of the drops that no sequence number would reveal |
+//! | `recount` | chooses the counts that an agreed subscriber lacks |
 //! | `pages` | the memory of a long backlog |
 //! | `by_topic` | a table by the index of a topic |
 //! | `topic_index` | finds the message that a newer one replaces under `keep_latest` |
@@ -41,32 +43,36 @@ mod effects;
 mod feed;
 mod filters;
 mod gaps;
-mod names;
+mod losses;
 mod pacing;
 mod pages;
 mod publisher_info;
 mod queue;
+mod recount;
 mod store;
 mod subscription;
 #[cfg(test)]
 mod tests;
 mod topic_index;
+mod topic_table;
 mod total;
 
-pub(crate) use self::bound::{Bound, Unit};
+pub(crate) use self::bound::{Bound, LATEST_BYTES_DEFAULT, LATEST_MESSAGES_MAX, weigh};
 pub(crate) use self::by_topic::ByTopic;
-pub(crate) use self::conflation::{Conflation, Place, Record};
+pub(crate) use self::conflation::{Conflation, LatestBound, Place, Record};
 pub(crate) use self::effects::{Context, Effect, Effects};
 pub(crate) use self::feed::{
     Batch, Fault, Feed, Frame, FrameKind, Pause, Review, STREAM_QUIET, Step, StreamPosition,
 };
-pub(crate) use self::gaps::{Gap, Novelty};
-pub(crate) use self::names::{Name, Names, TopicTexts};
+pub(crate) use self::gaps::Gap;
+pub(crate) use self::losses::{Loss, emit_losses};
 pub(crate) use self::pacing::{Absence, Action};
 pub use self::publisher_info::PublisherInfo;
 pub(crate) use self::queue::{Fate, Offer, Pace, Queue, ROUND_BYTES_MAX};
+pub(crate) use self::recount::Recount;
 pub(crate) use self::store::{Contents, Store, Version};
 pub(crate) use self::subscription::{Path, RunIx, Settings, Subscription};
+pub(crate) use self::topic_table::TopicTable;
 pub(crate) use self::total::Total;
 
 /// Passes on the result of a look-up that only a bug can make fail. A debug build panics then, so that the tests and the simulator find

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::feed::Batch;
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, Generation, Rid};
 use crate::tls::PeerCertificate;
+use crate::wire::numbered::Sequence;
 
-/// A publisher, as its subscriber knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A publisher, as its subscriber knows it. It equals that of an earlier run at the same endpoint.
+#[derive(Debug, Clone, Eq)]
 pub struct PublisherInfo {
     pub(crate) channel: ChannelName,
     pub(crate) endpoint: Endpoint,
@@ -17,6 +19,19 @@ pub struct PublisherInfo {
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     pub(crate) keeps_latest: bool,
     pub(crate) has_backpressure: bool,
+    /// Set if the connection is numbered.
+    pub(crate) run: Option<u64>,
+}
+
+impl PartialEq for PublisherInfo {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { channel, endpoint, rid, generation, certificate, keeps_latest, has_backpressure, run: _ } =
+            self;
+        (channel, endpoint, rid, generation)
+            == (&other.channel, &other.endpoint, &other.rid, &other.generation)
+            && (certificate, *keeps_latest, *has_backpressure)
+                == (&other.certificate, other.keeps_latest, other.has_backpressure)
+    }
 }
 
 impl fmt::Display for PublisherInfo {
@@ -27,6 +42,18 @@ impl fmt::Display for PublisherInfo {
 }
 
 impl PublisherInfo {
+    /// Returns the sequence of its record with this number.
+    #[inline]
+    pub(crate) fn sequence(&self, number: u64) -> Option<Sequence> {
+        self.run.filter(|_| number != Batch::UNNUMBERED).map(|run| Sequence { run, number })
+    }
+
+    /// Returns whether the connection carries sequence numbers, so that the subscriber reports [gaps](crate::Event::Gap). That
+    /// takes two ends on the direct transport, or [`numbered`](crate::Subscriber::numbered).
+    pub fn reports_gaps(&self) -> bool {
+        self.run.is_some()
+    }
+
     /// Returns the channel that the publisher publishes on.
     pub fn channel(&self) -> &ChannelName {
         &self.channel

@@ -1,20 +1,19 @@
 //! The queue to one subscriber: the messages that its socket has not taken in full. A full queue drops the newest
 //! messages (tail drop).
 //!
-//! A queue that counts messages judges each message alone. In bytes, any such rule would starve one size: small messages
-//! take the room that a large one waits for, or a large one takes the last room before each small one. So a queue in bytes
-//! alternates (hysteresis). It takes messages of any size until it has reached its bound, and then drops all records until
-//! it is half empty.
+//! Any rule that judged each message alone would starve one size: small messages take the room that a large one waits for, or a
+//! large one takes the last room before each small one. So a queue alternates (hysteresis). It takes messages of any size until it
+//! has reached its bound, and then drops all records until it is half empty.
 //!
-//! | message | a queue in messages takes it | a queue in bytes takes it |
-//! |---|---|---|
-//! | a record of `publish` | below the bound | below the bound, unless it is dropping |
-//! | a control message | below the bound, and below that of control messages | below the bound of control messages, because they reveal the loss |
-//! | the continuation of a message | if it had room for that message | the same |
-//! | a record of `try_publish` | always; [`room`] has decided before | the same |
-//! | a message that the link has begun | always, or the framing would break | the same |
-//! | a marker, or a replayed message | always; the caller paces those by [`Queue::holds_marker`] and by [rounds](round) | the same |
-//! | the [name](super::names) of a dropped topic | always; names weigh nothing, because the number of topics bounds them | the same |
+//! | message | a queue takes it |
+//! |---|---|
+//! | a record of `publish` | below the bound, unless it is dropping |
+//! | a control message | below the bound of control messages, because they reveal the loss |
+//! | the continuation of a message | if it had room for that message |
+//! | a record of `try_publish` | always; [`room`] has decided before |
+//! | a message that the link has begun | always, or the framing would break |
+//! | a marker, counts, or a replayed message | always; the caller paces those by [`Queue::holds_marker`] and by [rounds](round) |
+//! | a [loss](super::losses) | always; losses count in the publisher's total, but the number of topics bounds those of one queue |
 //!
 //! Under `keep_latest`, a record first tries to replace the queued one of its topic.
 //!
@@ -36,18 +35,21 @@ use self::room::Room;
 use self::round::Round;
 pub(crate) use self::round::{Pace, ROUND_BYTES_MAX};
 use self::stall::Stall;
-use super::bound::{Bound, Unit};
-use super::names::{LISTED_BYTES, Name};
+use super::bound::Bound;
+use super::losses::{self, Loss};
 use super::store::{Contents, EntryKind, Store, Version};
 use super::sure;
 use super::topic_index::TopicIndex;
 use crate::collections::pool::Pool;
-use crate::wire::numbered::DROPPED_MAX;
+use crate::wire::numbered::TOPICS_MAX;
 use crate::wire::zmtp;
 
 /// A queue has a *backlog* from its bound divided by this. With a shorter one, the passing queue of a healthy subscriber would
 /// cause cuts and large rounds. With a longer one, a queue that fills up would not be enough to make another stale.
 const BACKLOG_DIVISOR: usize = 8;
+/// The most names in a queue. A topic is named again only after a change of filters, so only a subscriber that keeps changing them
+/// and reads nothing can be owed more.
+const NAMES_MAX: usize = 4 * TOPICS_MAX;
 
 /// A published message that the socket has not taken in full.
 pub(crate) struct Offer<'a> {
@@ -77,22 +79,22 @@ impl Offer<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     Appended,
-    /// It has taken the place of a message with this many records.
-    Replaced {
-        records: u32,
-    },
+    /// It has taken the place of the message with this key, which the caller must release.
+    Replaced(u32),
     Dropped,
 }
 
 #[derive(Default)]
 pub(crate) struct Queue {
     entries: Entries,
-    /// Whether a queue in bytes has overflowed, and is not half empty again.
+    /// Whether the queue has overflowed, and is not half empty again.
     is_dropping: bool,
     /// Whether the last message has found no room, so that its continuation finds none.
     lacked_room: bool,
     /// The position behind the last marker.
     marker_end: Position,
+    /// How many names its lists of losses have.
+    names: usize,
     room: Room,
     round: Round,
     stall: Stall,
@@ -108,7 +110,7 @@ impl Queue {
 
     /// Returns how many messages count against the bound.
     pub(crate) fn len(&self) -> usize {
-        self.entries.keys().len() - self.entries.sums().names
+        self.entries.keys().len() - self.entries.sums().losses
     }
 
     #[inline]
@@ -116,12 +118,12 @@ impl Queue {
         self.entries.keys().is_empty()
     }
 
-    /// Returns the messages up to the first list of names, the oldest first.
+    /// Returns the messages up to the first list of losses, the oldest first.
     pub(crate) fn messages<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
         self.entries
             .keys()
             .iter()
-            .map_while(|key| (store.kind(*key) != EntryKind::NameList).then(|| store.get(*key)))
+            .map_while(|key| (store.kind(*key) != EntryKind::LossList).then(|| store.get(*key)))
     }
 
     /// Under `keep_latest`, returns whether the oldest message is the only one of `topic`.
@@ -136,7 +138,7 @@ impl Queue {
     #[inline]
     fn load(&self, store: &Store) -> usize {
         let first_bytes = self.entries.keys().front().map_or(0, |first| store.bytes(*first));
-        let first_excess = store.unit().weigh(0, first_bytes.saturating_sub(store.bound.weight_max / 2));
+        let first_excess = first_bytes.saturating_sub(store.bound.weight_max / 2);
         self.entries.sums().weight.saturating_sub(first_excess) + self.reserved(store.bound)
     }
 
@@ -148,15 +150,26 @@ impl Queue {
 
     #[inline]
     fn has_room_for(&self, contents: Contents, store: &Store) -> bool {
-        let Bound { unit, weight_max, controls_max } = store.bound;
-        let is_below_bound = || self.load(store) < weight_max.saturating_add(self.round.excess());
+        let Bound { weight_max, controls_max, messages_max } = store.bound;
         if contents.is_continuation {
             !self.lacked_room
         } else if contents.records == 0 {
-            self.entries.sums().controls < controls_max && (unit == Unit::Bytes || is_below_bound())
+            self.entries.sums().controls < controls_max
         } else {
-            !self.is_dropping && is_below_bound()
+            !self.is_dropping
+                && self.load(store) < weight_max.saturating_add(self.round.excess())
+                && self.len() < messages_max
         }
+    }
+
+    /// Under `keep_latest`, returns the index of the message that a new one replaces. Records may grow, but not the queue beyond twice
+    /// its bound.
+    #[inline]
+    fn replaceable(&self, Offer { message, contents, .. }: &Offer<'_>, store: &Store) -> Option<usize> {
+        let (topics, keys) = (self.topics.as_ref().filter(|_| contents.records > 0)?, self.entries.keys());
+        let index = topics.find(message, keys, store, self.entries.written())?;
+        (message.len() <= store.bytes(keys[index]) || self.load(store) / 2 < store.bound.weight_max)
+            .then_some(index)
     }
 
     /// Takes a published message, or drops it.
@@ -165,15 +178,10 @@ impl Queue {
         let Offer { message, contents, written, .. } = offer;
         let has_room = self.has_room_for(contents, store);
         self.lacked_room = !has_room;
-        let replaceable = self
-            .topics
-            .as_ref()
-            .and_then(|it| it.find(message, self.entries.keys(), store, self.entries.written()));
-        self.room.note_offer(contents, message.len(), store);
-        let fate = if let Some(index) = replaceable {
-            let (key, records) = (offer.share(store, pool), store.records(self.entries.keys()[index]));
-            self.entries.replace(index, key, store, pool);
-            Fate::Replaced { records }
+        self.room.note_offer(contents, message.len());
+        let fate = if let Some(index) = self.replaceable(&offer, store) {
+            let key = offer.share(store, pool);
+            Fate::Replaced(self.entries.replace(index, key, store))
         } else if has_room || contents.is_lossless || written > 0 {
             let key = offer.share(store, pool);
             self.append(key, written, store);
@@ -183,7 +191,7 @@ impl Queue {
             }
             Fate::Appended
         } else {
-            self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
+            self.is_dropping |= contents.records > 0;
             self.round.note_lack_of_room();
             Fate::Dropped
         };
@@ -204,9 +212,10 @@ impl Queue {
         self.marker_end = self.entries.end();
     }
 
-    /// Puts a name in the place of the message that was just dropped.
-    pub(crate) fn push_name(&mut self, name: Name, store: &mut Store, pool: &mut Pool) {
-        if let Some(list) = list_name(name, self.entries.keys().back().copied(), store, pool) {
+    /// Puts a loss in the place of the message that was just dropped.
+    pub(crate) fn push_loss(&mut self, loss: Loss, store: &mut Store, pool: &mut Pool) {
+        if let Some(list) = list_loss(&mut self.names, loss, self.entries.keys().back().copied(), store, pool)
+        {
             self.append(list, 0, store);
         }
     }
@@ -216,22 +225,24 @@ impl Queue {
         self.entries.begun(store)
     }
 
-    /// Turns a list of names into a message by `emit`, if the link has taken all before it. Returns whether there was one.
+    /// Turns a list of losses into messages by `emit`, if the link has taken all before it. Returns whether there was one.
     #[inline]
-    pub(crate) fn encode_names(
+    pub(crate) fn encode_losses(
         &mut self,
         store: &mut Store,
         pool: &mut Pool,
         emit: impl FnOnce(&[u8], &mut Pool) -> Vec<u8>,
     ) -> bool {
-        if self.entries.sums().names == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
+        if self.entries.sums().losses == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
             return false;
         }
         let position = self.begun(store).count();
         let Some(&list) = sure(self.entries.keys().get(position)) else { return false };
         let message = emit(store.get(list), pool);
-        let key = store.adopt(message, EntryKind::Names);
-        self.entries.replace(position, key, store, pool);
+        self.names -= losses::names_in(store.get(list));
+        let key = store.adopt(message, EntryKind::Losses);
+        self.entries.replace(position, key, store);
+        store.release(list, pool);
         true
     }
 
@@ -252,7 +263,7 @@ impl Queue {
     }
 
     /// Returns the bytes that the link has not taken yet, with one slice for each message. They end in front of a list
-    /// of names, which [`Queue::encode_names`] must turn into a message first.
+    /// of losses, which [`Queue::encode_losses`] must turn into a message first.
     #[inline]
     pub(crate) fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
         let mut to_skip = self.entries.written();
@@ -299,16 +310,16 @@ impl Queue {
     }
 }
 
-/// Adds a name to the list at the key `previous`. If that is none with room, returns a new list to put behind it.
-fn list_name(name: Name, previous: Option<u32>, store: &mut Store, pool: &mut Pool) -> Option<u32> {
-    let previous = previous.and_then(|key| store.name_list(key));
-    let follows_list = previous.is_some();
-    if let Some(list) = previous.filter(|list| list.len() < DROPPED_MAX * LISTED_BYTES) {
-        list.extend_from_slice(&name.to_listed());
-        return None;
+/// Adds a loss behind the entry `previous`, and counts its name. Returns the key of a new list, if that needs one.
+fn list_loss(
+    names: &mut usize,
+    loss: Loss,
+    previous: Option<u32>,
+    store: &mut Store,
+    pool: &mut Pool,
+) -> Option<u32> {
+    if matches!(loss, Loss::Name { .. }) {
+        *names = Some(*names + 1).filter(|names| *names <= NAMES_MAX)?;
     }
-    // A list that follows a full one is likely to fill up too.
-    let mut list = pool.take_exact(if follows_list { DROPPED_MAX * LISTED_BYTES } else { LISTED_BYTES });
-    list.extend_from_slice(&name.to_listed());
-    Some(store.adopt(list, EntryKind::NameList))
+    store.list_loss(loss, previous, pool)
 }

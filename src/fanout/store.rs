@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use slab::Slab;
 
-use super::bound::{Bound, Unit};
+use super::bound::{Bound, weigh};
+use super::losses::{self, Loss};
 use super::pages::{Pages, Place};
 use crate::collections::pool::{MAPPED_BYTES, Pool};
 
@@ -24,6 +25,8 @@ pub(crate) struct Contents {
     pub(crate) is_stop: bool,
     /// Whether it continues the message before it, so that a queue of the direct transport takes or drops both.
     pub(crate) is_continuation: bool,
+    /// The publisher's serial at the previous message of its topic, or 0. It tells whether a subscriber knows the topic.
+    pub(crate) previous: u64,
 }
 
 /// Names one retained message. It is stale once that message has been replaced or forgotten.
@@ -44,10 +47,10 @@ pub(super) enum EntryKind {
     Control,
     /// The copy of a record that the publisher retains, and queues only for a replay.
     Retained,
-    /// A list of [names](super::names). It is no message yet.
-    NameList,
-    /// The message that a list of names has become.
-    Names,
+    /// A list of [losses]. It is no message yet.
+    LossList,
+    /// The messages that a list of losses has become.
+    Losses,
 }
 
 struct Stored {
@@ -57,6 +60,8 @@ struct Stored {
     is_pinned: bool,
     /// How many of the host's records it carries.
     records: u32,
+    /// See [`Contents::previous`].
+    previous: u64,
     /// One for each entry of a queue, plus one while the message is staged or retained.
     references: u32,
     /// The [`Version`] of which it is a copy, or the serial 0. An `Option` would make each entry a third larger.
@@ -64,12 +69,20 @@ struct Stored {
     serial: u64,
 }
 
+impl Stored {
+    #[inline]
+    fn queued_weight(&self) -> usize {
+        let counts = matches!(self.kind, EntryKind::Droppable | EntryKind::Lossless | EntryKind::LossList);
+        if counts { weigh(1, self.bytes.len()) } else { 0 }
+    }
+}
+
 pub(crate) struct Store {
     messages: Slab<Stored>,
     pages: Pages,
     /// The bound of each queue.
     pub(crate) bound: Bound,
-    /// The weight of the records that only queues hold, each counted once.
+    /// The weight of the records that only queues hold, each counted once, and of the lists of losses.
     queued_weight: usize,
     /// The entries of queues whose link has ended. They wait to be freed in steps.
     abandoned: Vec<VecDeque<u32>>,
@@ -90,11 +103,6 @@ impl Store {
             full_queues: 0,
             has_new_room: false,
         }
-    }
-
-    #[inline]
-    pub(crate) fn unit(&self) -> Unit {
-        self.bound.unit
     }
 
     #[inline]
@@ -120,27 +128,27 @@ impl Store {
             _ => EntryKind::Droppable,
         };
         // A control message may outlast a cut, and would pin its page.
-        let is_paged = self.unit() == Unit::Bytes
-            && self.queued_weight >= PAGED_FROM
-            && message.len() < MAPPED_BYTES
-            && kind != EntryKind::Control;
-        let bytes = is_paged.then(|| self.pages.put(message, pool)).flatten().unwrap_or_else(|| {
+        let paged = if kind == EntryKind::Control { None } else { self.put_in_page(message, pool) };
+        let bytes = paged.unwrap_or_else(|| {
             // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
             let mut bytes = pool.take_exact(message.len());
             bytes.extend_from_slice(message);
             Place::Own(bytes)
         });
         let Version { slot, serial } = version.unwrap_or(Version { slot: 0, serial: 0 });
-        let stored =
-            Stored { bytes, kind, is_pinned: false, records: contents.records, references: 1, slot, serial };
-        self.queued_weight += self.queued_weight_of(&stored);
-        self.messages.insert(stored) as u32
+        let Contents { records, previous, .. } = contents;
+        self.add(Stored { bytes, kind, is_pinned: false, records, previous, references: 1, slot, serial })
+    }
+
+    fn put_in_page(&mut self, bytes: &[u8], pool: &mut Pool) -> Option<Place> {
+        (self.queued_weight >= PAGED_FROM && bytes.len() < MAPPED_BYTES)
+            .then(|| self.pages.put(bytes, pool))?
     }
 
     #[inline]
-    fn queued_weight_of(&self, stored: &Stored) -> usize {
-        let counts = matches!(stored.kind, EntryKind::Droppable | EntryKind::Lossless);
-        if counts { self.unit().weigh(1, stored.bytes.len()) } else { 0 }
+    fn add(&mut self, stored: Stored) -> u32 {
+        self.queued_weight += stored.queued_weight();
+        self.messages.insert(stored) as u32
     }
 
     /// Stores the message of a retained record without copying it, and returns its key. The caller holds the first reference.
@@ -150,8 +158,16 @@ impl Store {
 
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: EntryKind) -> u32 {
         let (bytes, records) = (Place::Own(bytes), u32::from(kind == EntryKind::Retained));
-        let stored = Stored { bytes, kind, is_pinned: false, records, references: 1, slot: 0, serial: 0 };
-        self.messages.insert(stored) as u32
+        self.add(Stored {
+            bytes,
+            kind,
+            is_pinned: false,
+            records,
+            previous: u64::MAX,
+            references: 1,
+            slot: 0,
+            serial: 0,
+        })
     }
 
     #[inline]
@@ -159,12 +175,30 @@ impl Store {
         self.pages.get(&self.messages[key as usize].bytes)
     }
 
-    /// Returns the bytes of a list of names, or `None` for a message.
-    pub(super) fn name_list(&mut self, key: u32) -> Option<&mut Vec<u8>> {
-        match &mut self.messages[key as usize] {
-            Stored { kind: EntryKind::NameList, bytes: Place::Own(list), .. } => Some(list),
-            _ => None,
+    /// Adds a loss to the list at the key `previous`. If that is no list with room, returns the key of a new one.
+    pub(super) fn list_loss(&mut self, loss: Loss, previous: Option<u32>, pool: &mut Pool) -> Option<u32> {
+        if let Some(key) = previous
+            && let Stored { kind: EntryKind::LossList, bytes: Place::Own(list), .. } =
+                &mut self.messages[key as usize]
+        {
+            let before = list.len();
+            if losses::add(list, loss) {
+                self.queued_weight += list.len() - before;
+                return None;
+            }
+            // A full list moves to a page, whose memory returns to the system.
+            let list = std::mem::take(list);
+            self.messages[key as usize].bytes = if let Some(paged) = self.put_in_page(&list, pool) {
+                pool.give_back(list);
+                paged
+            } else {
+                Place::Own(list)
+            };
         }
+        let mut list = pool.take_exact(losses::EMPTY_LIST.len());
+        list.extend_from_slice(&losses::EMPTY_LIST);
+        losses::add(&mut list, loss);
+        Some(self.adopt(list, EntryKind::LossList))
     }
 
     #[inline]
@@ -182,6 +216,11 @@ impl Store {
         self.messages[key as usize].records
     }
 
+    pub(crate) fn contents(&self, key: u32) -> Contents {
+        let Stored { records, previous, .. } = self.messages[key as usize];
+        Contents { records, previous, ..Contents::default() }
+    }
+
     pub(crate) fn version(&self, key: u32) -> Option<Version> {
         let Stored { slot, serial, .. } = self.messages[key as usize];
         (serial > 0).then_some(Version { slot, serial })
@@ -189,7 +228,7 @@ impl Store {
 
     #[inline]
     pub(super) fn weight(&self, key: u32) -> usize {
-        self.unit().weigh(1, self.bytes(key))
+        weigh(1, self.bytes(key))
     }
 
     #[inline]
@@ -219,7 +258,7 @@ impl Store {
         *references -= 1;
         if *references == 0 {
             let stored = self.messages.remove(key as usize);
-            self.queued_weight -= self.queued_weight_of(&stored);
+            self.queued_weight -= stored.queued_weight();
             self.pages.free(stored.bytes, pool);
         }
     }
@@ -234,12 +273,12 @@ impl Store {
         !self.abandoned.is_empty()
     }
 
-    /// Releases messages of abandoned queues, until they [weigh](Unit::Bytes) `bytes`.
+    /// Releases messages of abandoned queues, until they [weigh] `bytes`.
     #[inline]
     pub(crate) fn free_abandoned(&mut self, mut bytes: usize, pool: &mut Pool) {
         while let Some(entries) = self.abandoned.last_mut().filter(|_| bytes > 0) {
             if let Some(key) = entries.pop_front() {
-                bytes = bytes.saturating_sub(Unit::Bytes.weigh(1, self.bytes(key)));
+                bytes = bytes.saturating_sub(weigh(1, self.bytes(key)));
                 self.release(key, pool);
             } else {
                 self.abandoned.pop();
@@ -248,7 +287,7 @@ impl Store {
     }
 
     #[cfg(test)]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.queued_weight == 0
     }
 }

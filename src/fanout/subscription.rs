@@ -1,4 +1,4 @@
-//! What all feeds of a subscriber share: its filters, and on a numbered channel the *runs* (lifetimes) of its publishers. `gaps.rs`
+//! What all feeds of a subscriber share: its filters, and the *runs* (lifetimes) of its publishers that number their records. `gaps.rs`
 //! follows the topics of each run.
 //!
 //! Dials, added filters and removed filters get *stamps* from one logical clock, which tell their order.
@@ -9,14 +9,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::conflation::LatestBound;
 use super::filters::Filters;
 use super::gaps::{Interest, Topics};
 use crate::clock::WatchTime;
 use crate::collections::slots::Key;
 use crate::collections::worklist::ScanEnd;
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::TOPICS_MAX;
 
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
+/// The most topics of those runs together. Otherwise a publisher with unique topics would cost more memory with each restart.
+const ABSENT_TOPICS_MAX: usize = TOPICS_MAX - 1;
 /// A second path to a publisher takes over if the first has brought nothing for this watched time. A working path brings
 /// a beacon every 5 s, so with less, the paths of a quiet channel would keep changing roles. With more, records would be
 /// ignored for longer.
@@ -30,14 +35,15 @@ const REMOVED_TIMEOUT: Duration = Duration::from_secs(10);
 /// What the host has chosen at the registration.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Settings {
-    /// The number that stands for the channel, if it is numbered.
-    pub(crate) channel: Option<u32>,
+    pub(crate) numbering: Numbering,
+    /// The number that stands for the publishers' channel.
+    pub(crate) channel: u32,
     /// The largest record with its topic, or 0 for no limit.
     pub(crate) bytes_max: usize,
     /// How many frames libzmq queues for each connection.
     pub(crate) frames_max: u32,
-    /// Set under `keep_latest`: how many topics may wait in one feed.
-    pub(crate) topics_max: Option<u32>,
+    /// Set under `keep_latest`.
+    pub(crate) latest: Option<LatestBound>,
     /// Whether the host may pause the subscriber.
     pub(crate) has_backpressure: bool,
     pub(crate) reports_caught_up: bool,
@@ -45,7 +51,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn keeps_latest(&self) -> bool {
-        self.topics_max.is_some()
+        self.latest.is_some()
     }
 }
 
@@ -98,6 +104,8 @@ struct Run {
     heard_at: WatchTime,
     /// The stamp of its first feed. The publisher knew all older filters before it sent any count.
     first_stamp: u64,
+    /// The stamp at which the host has lost the active feed.
+    lost_at: Option<u64>,
     topics: Topics,
 }
 
@@ -119,10 +127,6 @@ impl Subscription {
     #[inline]
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
-    }
-
-    pub(crate) fn is_numbered(&self) -> bool {
-        self.settings.channel.is_some()
     }
 
     pub(crate) fn drain(&self) -> Option<ScanEnd> {
@@ -165,7 +169,14 @@ impl Subscription {
     ) -> Option<Path> {
         let at = self.index_of(id).unwrap_or_else(|| {
             self.add_run(
-                Run { id, path, heard_at: now, first_stamp: path.stamp, topics: Topics::default() },
+                Run {
+                    id,
+                    path,
+                    heard_at: now,
+                    first_stamp: path.stamp,
+                    lost_at: None,
+                    topics: Topics::default(),
+                },
                 &is_up,
             )
         });
@@ -175,6 +186,13 @@ impl Subscription {
         }
         run.heard_at = now;
         run.topics.note_confirmed(path.stamp);
+        // A host that cannot tell which kind of publisher it has must clear its state at each loss. A feed that was dialled earlier
+        // could bring the last records again, although they are not retained.
+        if run.lost_at.take().is_some_and(|stamp| stamp < path.stamp)
+            && self.settings.numbering == Numbering::ByAgreement
+        {
+            run.topics.want_all_copies();
+        }
         Some(std::mem::replace(&mut run.path, path))
     }
 
@@ -189,13 +207,25 @@ impl Subscription {
         self.runs.binary_search_by_key(&run, |it| it.id).ok()
     }
 
-    /// Adds a run, and returns its index. If too many runs are without a connection, forgets the longest silent one.
+    /// Notes that the host is told of the loss of a feed.
+    pub(super) fn note_lost(&mut self, run: u64, path: Path) {
+        if let Some(RunIx(at)) = self.index_on(run, path) {
+            self.runs[at].lost_at = Some(self.next_stamp());
+        }
+    }
+
+    /// Adds a run, and returns its index. While the runs without a connection are too many or too large, forgets the longest silent one.
     #[cold]
     fn add_run(&mut self, run: Run, is_up: &dyn Fn(Path) -> bool) -> usize {
-        let absent = || self.runs.iter().enumerate().filter(|(_, it)| !is_up(it.path));
-        if absent().count() >= ABSENT_RUNS_MAX
-            && let Some((oldest, _)) = absent().min_by_key(|(_, it)| it.heard_at)
-        {
+        loop {
+            let absent = || self.runs.iter().enumerate().filter(|(_, it)| !is_up(it.path));
+            let topics: usize = absent().map(|(_, it)| it.topics.len()).sum();
+            let oldest = absent().min_by_key(|(_, it)| it.heard_at);
+            let Some((oldest, _)) =
+                oldest.filter(|_| absent().count() >= ABSENT_RUNS_MAX || topics > ABSENT_TOPICS_MAX)
+            else {
+                break;
+            };
             self.runs.remove(oldest);
         }
         let at = self.runs.partition_point(|it| it.id < run.id);
@@ -260,7 +290,7 @@ impl Subscription {
         let Some(stamp) = self.filters.remove(prefix) else { return false };
         self.added.remove(&stamp);
         self.removals += 1;
-        if !self.is_numbered() {
+        if self.settings.numbering == Numbering::Off {
             return true;
         }
         if self.removed.len() == REMOVED_MAX {
@@ -279,11 +309,6 @@ impl Subscription {
 
     // ---- Topics ----
 
-    /// Returns whether the host is told of the missing records of a topic.
-    pub(crate) fn reports_gaps_of(&self, topic: &[u8]) -> bool {
-        self.is_numbered() && self.filters.fit(topic)
-    }
-
     /// Notes that the host has not got the last record of a topic. After a reconnect, its retained copy is then no duplicate.
     pub(super) fn want_copy(&mut self, run: u64, name: &[u8]) {
         if let Some(at) = self.index_of(run) {
@@ -292,7 +317,7 @@ impl Subscription {
     }
 
     /// Returns the name of a topic for an event. That allocates only if the run does not know the topic.
-    pub(super) fn shared_name(&self, run: u64, name: &[u8]) -> Arc<[u8]> {
+    pub(super) fn shared_name(&mut self, run: u64, name: &[u8]) -> Arc<[u8]> {
         self.index_of(run).and_then(|at| self.runs[at].topics.name(name)).unwrap_or_else(|| name.into())
     }
 
@@ -346,7 +371,7 @@ mod tests {
 
     fn numbered(filters: &[&str]) -> Subscription {
         let filters = filters.iter().map(|it| it.as_bytes().to_vec()).collect();
-        Subscription::new(Settings { channel: Some(1), ..Settings::default() }, filters)
+        Subscription::new(Settings { numbering: Numbering::Always, ..Settings::default() }, filters)
     }
 
     #[test]

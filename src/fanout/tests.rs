@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use super::{Bound, Contents, Fate, Offer, Pace, Queue, Store, Unit};
+use super::{Bound, Contents, Fate, Offer, Pace, Queue, Store, weigh};
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::model::{Dice, with_seeds};
 use crate::wire::{RESERVED_TOPIC, zmtp};
 
-const RECORD: Contents = Contents { records: 1, is_lossless: false, is_stop: false, is_continuation: false };
+const RECORD: Contents =
+    Contents { records: 1, is_lossless: false, is_stop: false, is_continuation: false, previous: 0 };
 const CONTROL: Contents = Contents { records: 0, ..RECORD };
 
 /// Offers a message to each queue, as a publisher does.
@@ -24,7 +25,7 @@ fn offer_to<'a>(
     let offer = |queue: &mut Queue| {
         queue.offer(Offer { message, contents, version: None, written, stored: &mut stored }, store, pool)
     };
-    let fates = queues.into_iter().map(offer).collect();
+    let fates: Vec<_> = queues.into_iter().map(offer).collect();
     if let Some(key) = stored {
         store.release(key, pool);
     }
@@ -63,7 +64,6 @@ enum Happened {
 struct Model {
     list: VecDeque<Listed>,
     written: usize,
-    counts_bytes: bool,
     bound: usize,
     keeps_latest: bool,
     is_dropping: bool,
@@ -83,58 +83,53 @@ struct Model {
 }
 
 impl Model {
-    fn weigh(&self, bytes: usize) -> usize {
-        if self.counts_bytes { bytes + 256 } else { 1 }
-    }
-
     fn weight(&self, counts: impl Fn(Contents) -> bool) -> usize {
-        self.list.iter().filter(|it| counts(it.contents)).map(|it| self.weigh(it.bytes.len())).sum()
+        self.list.iter().filter(|it| counts(it.contents)).map(|it| weigh(1, it.bytes.len())).sum()
     }
 
     fn reserved(&self) -> usize {
-        usize::from(self.has_reserve)
-            * (self.bound / 8).max(1).saturating_sub(self.weight(|it| it.is_lossless))
+        usize::from(self.has_reserve) * (self.bound / 8).saturating_sub(self.weight(|it| it.is_lossless))
     }
 
     fn free_reserve(&self) -> usize {
-        let left =
-            if self.counts_bytes { usize::MAX } else { self.bound.saturating_sub(self.weight(|_| true)) };
-        self.reserved().min(left).saturating_sub(self.accepted)
+        self.reserved().saturating_sub(self.accepted)
     }
 
     fn load(&self) -> usize {
-        let first = self.list.front().filter(|_| self.counts_bytes).map_or(0, |it| it.bytes.len());
+        let first = self.list.front().map_or(0, |it| it.bytes.len());
         self.weight(|_| true) - first.saturating_sub(self.bound / 2) + self.reserved()
     }
 
     fn has_room(&self, contents: Contents) -> bool {
-        if contents.records == 0 && self.counts_bytes {
+        if contents.records == 0 {
             return self.weight(|it| it.records == 0) < self.bound / 4;
         }
-        let large_round = self.round.iter().filter(|_| self.is_round_large).map(|it| self.weigh(*it));
+        let large_round = self.round.iter().filter(|_| self.is_round_large).map(|it| weigh(1, *it));
         self.load() < self.bound + large_round.sum::<usize>() && !self.is_dropping
     }
 
+    /// `Fate::Replaced` has the number of records instead of a key.
     fn offer(&mut self, (bytes, contents, written): (&[u8], Contents, usize), has_room: bool) -> Fate {
         if contents.is_lossless {
-            self.accepted = self.accepted.saturating_sub(self.weigh(bytes.len()));
+            self.accepted = self.accepted.saturating_sub(weigh(1, bytes.len()));
         }
         let new = Listed { bytes: bytes.to_vec(), contents, role: Role::Published };
         let is_same_topic = |it: &Listed| zmtp::head_of(&it.bytes) == zmtp::head_of(bytes);
         let is_unwritten =
             |at: &usize| self.list.range(..*at).map(|it| it.bytes.len()).sum::<usize>() >= self.written;
         let old = self.list.iter().rposition(is_same_topic).filter(is_unwritten);
-        if let Some(at) = old.filter(|_| self.keeps_latest && contents.records > 0) {
+        let may_grow = |at: &usize| bytes.len() <= self.list[*at].bytes.len() || self.load() < 2 * self.bound;
+        if let Some(at) = old.filter(|_| self.keeps_latest && contents.records > 0).filter(may_grow) {
             let role = self.list[at].role;
             let old = mem::replace(&mut self.list[at], Listed { role, ..new });
-            return Fate::Replaced { records: old.contents.records };
+            return Fate::Replaced(old.contents.records);
         }
         if !has_room && !contents.is_lossless && written == 0 {
-            self.is_dropping |= self.counts_bytes && contents.records > 0;
+            self.is_dropping |= contents.records > 0;
             self.history.push(Happened::LackedRoom);
             return Fate::Dropped;
         }
-        self.unread = (self.unread + self.weigh(bytes.len())).min(self.bound);
+        self.unread = (self.unread + weigh(1, bytes.len())).min(self.bound);
         self.list.push_back(new);
         self.written += written;
         Fate::Appended
@@ -187,17 +182,16 @@ impl Model {
     }
 
     fn takes_replayed(&self) -> bool {
-        let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
+        let weight: usize = self.round.iter().map(|it| weigh(1, *it)).sum();
         let is_within_share = self.is_round_large && !self.round.is_empty() && weight < self.bound / 8;
-        is_within_share
-            || self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
+        is_within_share || self.round.len() < 128 && self.round.iter().sum::<usize>() < 64 << 10
     }
 
     fn review(&mut self) {
         self.is_dropping &= self.load() > self.bound / 2;
-        let weight = self.weight(|_| true).saturating_sub(self.round.iter().map(|it| self.weigh(*it)).sum());
+        let weight = self.weight(|_| true).saturating_sub(self.round.iter().map(|it| weigh(1, *it)).sum());
         self.is_full = if self.is_full { weight > self.bound / 4 } else { weight >= self.bound / 2 };
-        let wakes = self.is_awaited && (!self.is_full || 2 * self.free_reserve() >= (self.bound / 8).max(1));
+        let wakes = self.is_awaited && (!self.is_full || 2 * self.free_reserve() >= self.bound / 8);
         self.is_awaited &= !wakes;
         self.has_new_room |= wakes;
     }
@@ -217,15 +211,11 @@ struct Scene {
 }
 
 impl Scene {
-    fn draw(dice: &mut Dice, unit: Unit) -> Self {
-        let (size, keeps_latest) = match unit {
-            Unit::Messages => (dice.pick(&[2, 5, 16, 60]), dice.below(3) == 0),
-            Unit::Bytes => (dice.pick(&[4 << 10, 20_000, 100_000]), false),
-        };
-        let counts_bytes = unit == Unit::Bytes;
-        let bound = if counts_bytes { Bound::bytes(size as u64) } else { Bound::messages(size as u32) };
+    fn draw(dice: &mut Dice, keeps_latest: bool) -> Self {
+        let size = dice.pick(&[4 << 10, 20_000, 100_000]);
+        let bound = Bound::of(Some(size as u64));
         Self {
-            model: Model { counts_bytes, bound: size, keeps_latest, ..Model::default() },
+            model: Model { bound: size, keeps_latest, ..Model::default() },
             queue: Queue::new(keeps_latest),
             store: Store::new(bound),
             pool: Pool::default(),
@@ -240,6 +230,13 @@ impl Scene {
 
     fn offer(&mut self, offer: (&[u8], Contents, usize), has_room: bool) -> Fate {
         let fate = offer_to([&mut self.queue], offer, &mut self.store, &mut self.pool)[0];
+        let fate = if let Fate::Replaced(key) = fate {
+            let records = self.store.records(key);
+            self.store.release(key, &mut self.pool);
+            Fate::Replaced(records)
+        } else {
+            fate
+        };
         assert_eq!(fate, self.model.offer(offer, has_room));
         self.model.review();
         fate
@@ -276,16 +273,15 @@ impl Scene {
 
     fn replay(&mut self, dice: &mut Dice) {
         for _ in 0..dice.below(8) {
-            assert_eq!(self.queue.takes_replayed(Pace::InRounds, &self.store), self.model.takes_replayed());
+            assert_eq!(self.queue.takes_replayed(Pace::InRounds), self.model.takes_replayed());
             if self.model.takes_replayed() {
                 let bytes = Self::draw_record(dice);
                 let key = self.store.retain(bytes.clone());
                 self.queue.push_replayed(key, &mut self.store);
                 self.store.release(key, &mut self.pool);
                 if self.model.round.is_empty() {
-                    let Model { counts_bytes, bound, unread, .. } = self.model;
-                    self.model.is_round_large =
-                        counts_bytes && unread < bound / 8 && self.model.is_overloaded();
+                    let Model { bound, unread, .. } = self.model;
+                    self.model.is_round_large = unread < bound / 8 && self.model.is_overloaded();
                 }
                 self.model.round.push(bytes.len());
                 self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
@@ -344,10 +340,10 @@ impl Scene {
     }
 }
 
-fn compare_with_the_model(unit: Unit) {
+fn compare_with_the_model(keeps_latest: bool) {
     let drops = std::cell::Cell::new(0);
     with_seeds(60, |dice, _| {
-        let (mut scene, writes) = (Scene::draw(dice, unit), 1 + dice.below(12));
+        let (mut scene, writes) = (Scene::draw(dice, keeps_latest), 1 + dice.below(12));
         for _ in 0..250 {
             match dice.below(18 + writes) {
                 0..=10 => {
@@ -359,7 +355,7 @@ fn compare_with_the_model(unit: Unit) {
                 14 | 15 => scene.send_controls(dice),
                 16 => scene.replay(dice),
                 17 if !scene.queue.holds_marker() => scene.mark(),
-                18 if scene.model.is_dropping && dice.below(3) == 0 => scene.cut(dice),
+                18 if scene.model.is_dropping && !keeps_latest && dice.below(3) == 0 => scene.cut(dice),
                 _ => scene.write(dice),
             }
             scene.check();
@@ -375,13 +371,13 @@ fn compare_with_the_model(unit: Unit) {
 }
 
 #[test]
-fn a_queue_in_messages_does_what_a_plain_list_does() {
-    compare_with_the_model(Unit::Messages);
+fn a_queue_that_keeps_the_latest_does_what_a_plain_list_does() {
+    compare_with_the_model(true);
 }
 
 #[test]
-fn a_queue_in_bytes_does_what_a_plain_list_does() {
-    compare_with_the_model(Unit::Bytes);
+fn a_queue_does_what_a_plain_list_does() {
+    compare_with_the_model(false);
 }
 
 /// Offers four bounds of records to a queue whose socket is full and takes one part in `divisor` of them. Each drop counts as
@@ -389,12 +385,12 @@ fn a_queue_in_bytes_does_what_a_plain_list_does() {
 /// ever have made it stale.
 fn stall_at(divisor: usize, dice: &mut Dice) -> (bool, bool) {
     const BOUND: usize = 1 << 20;
-    let (mut store, mut pool) = (Store::new(Bound::bytes(BOUND as u64)), Pool::default());
+    let (mut store, mut pool) = (Store::new(Bound::of(Some(BOUND as u64))), Pool::default());
     let (mut queue, mut offered, mut read) = (Queue::new(false), 0, 0);
     let (mut has_pinned, mut was_stale) = (false, false);
     while offered < 4 * BOUND {
         let (message, mut stored) = (message(b"t", &vec![0; dice.below(20_000)]), None);
-        let weight = Unit::Bytes.weigh(1, message.len());
+        let weight = weigh(1, message.len());
         let offer =
             Offer { message: &message, contents: RECORD, version: None, written: 0, stored: &mut stored };
         if queue.offer(offer, &mut store, &mut pool) == Fate::Dropped {

@@ -1,4 +1,4 @@
-//! The total of a publisher's queues in bytes: decides which queue to cut, so that stalled subscribers share their memory.
+//! The total of a publisher's queues: decides which queue to cut, so that stalled subscribers share their memory.
 //!
 //! Queues share a message only if they hold the same stretch of the feed. If ten subscribers stall one after another, each
 //! keeps the stretch that came when it stalled, and together they take ten bounds. A queue that is cut fills again with the
@@ -6,7 +6,7 @@
 //!
 //! A queue is cut only if all of these hold:
 //!
-//! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
+//! * The queues together exceed [`TOTAL_BOUNDS`] bounds. That includes their lists of losses.
 //! * The queue is [stale](Queue::is_stale): its socket has taken nothing for a second, and it has dropped three quarters of a bound
 //!   that other stalled queues hold. So a queue whose topics no other has is never cut, because it would only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does

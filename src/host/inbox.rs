@@ -33,7 +33,7 @@ use crate::wire::{DeclineReason, HostState};
 /// ```
 #[derive(Debug, Default)]
 pub struct Inbox {
-    events: VecDeque<(OwnedEvent, Option<Sequence>)>,
+    events: VecDeque<OwnedEvent>,
 }
 
 /// An event with copies of everything that it borrowed.
@@ -117,6 +117,7 @@ pub enum OwnedEvent {
         publisher: PublisherInfo,
         topic: Vec<u8>,
         parts: Vec<Vec<u8>>,
+        sequence: Option<Sequence>,
     },
     #[non_exhaustive]
     Writable {
@@ -174,28 +175,13 @@ impl OwnedEvent {
 impl Inbox {
     /// Removes the oldest event, and returns it.
     pub fn pop(&mut self) -> Option<OwnedEvent> {
-        self.pop_with_sequence().map(|(event, _)| event)
-    }
-
-    /// Removes the oldest event, and returns it with its sequence number. Only [`OwnedEvent::Published`] has a number, and only
-    /// if its subscriber is [numbered](crate::Subscriber::numbered).
-    ///
-    /// ```
-    /// # let mut inbox = wakeful::Inbox::default();
-    /// while let Some((event, sequence)) = inbox.pop_with_sequence() {
-    ///     if let (wakeful::OwnedEvent::Published { topic, .. }, Some(sequence)) = (event, sequence) {
-    ///         println!("record {} of {}", sequence.number, topic.escape_ascii());
-    ///     }
-    /// }
-    /// ```
-    pub fn pop_with_sequence(&mut self) -> Option<(OwnedEvent, Option<Sequence>)> {
         self.events.pop_front()
     }
 
     /// Removes all events, and returns them from the oldest to the newest. Dropping the iterator drops the
     /// events that were not taken.
     pub fn drain(&mut self) -> impl Iterator<Item = OwnedEvent> + '_ {
-        self.events.drain(..).map(|(event, _)| event)
+        self.events.drain(..)
     }
 
     /// Returns how many events wait.
@@ -210,8 +196,8 @@ impl Inbox {
 }
 
 impl Host for Inbox {
-    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        self.events.push_back((OwnedEvent::from(event), outbox.sequence()));
+    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
+        self.events.push_back(event.into());
     }
 }
 
@@ -269,9 +255,12 @@ impl From<Event<'_>> for OwnedEvent {
             Event::PublisherLost { publisher, reason } => {
                 Self::PublisherLost { publisher: publisher.clone(), reason }
             }
-            Event::Published { publisher, topic, parts } => {
-                Self::Published { publisher: publisher.clone(), topic: topic.to_vec(), parts: own(parts) }
-            }
+            Event::Published { publisher, topic, parts, sequence } => Self::Published {
+                publisher: publisher.clone(),
+                topic: topic.to_vec(),
+                parts: own(parts),
+                sequence,
+            },
         }
     }
 }

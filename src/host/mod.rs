@@ -22,6 +22,7 @@ use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
 use crate::state::host::HandlerCall;
 use crate::state::peer::{Failure, LostReason, Peer};
+use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, HostState};
 
 pub use inbox::{Inbox, OwnedEvent};
@@ -240,7 +241,7 @@ pub enum Event<'a> {
         /// Why the connection ended.
         reason: LostReason,
     },
-    /// A published record arrived. On a numbered channel, [`Outbox::sequence`] has its number.
+    /// A published record arrived.
     #[non_exhaustive]
     Published {
         /// The publisher.
@@ -249,6 +250,8 @@ pub enum Event<'a> {
         topic: &'a [u8],
         /// The parts after the topic. There may be none.
         parts: Parts<'a>,
+        /// The place of the record in its topic, unless it [has no number](crate::manual::fanout#gaps).
+        sequence: Option<Sequence>,
     },
     /// A call met [`SendError::WouldBlock`], and is worth trying again: the queue is at most half full, a member is below its
     /// [limit of requests](crate::Client::requests_per_member_max) again, or the call would now fail for another reason, or [required subscribers](crate::Publisher::require_subscribers) may be
@@ -264,13 +267,13 @@ pub enum Event<'a> {
     },
     /// An event of a session.
     Session(SessionEvent<'a>),
-    /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
-    /// publisher's next beacon. [The manual](crate::manual::fanout#gaps) says which losses it reports.
+    /// Published records never arrived. The event comes before the next record of the topic, or soon after the records
+    /// that were queued before them. [The manual](crate::manual::fanout#gaps) says which losses it reports.
     #[non_exhaustive]
     Gap {
         /// The publisher.
         publisher: &'a PublisherInfo,
-        /// The topic.
+        /// The topic. It is also empty for records without a sequence number, of which the publisher keeps no topics.
         topic: &'a [u8],
         /// The number of records.
         missed: u64,

@@ -72,3 +72,15 @@ pub(crate) enum SendRefused {
     #[error("the socket is closed")]
     NoSocket,
 }
+
+/// The reason why a record was not published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unpublished {
+    /// It must not be dropped, and a queue is full or a required subscriber is missing.
+    NoRoom,
+    /// The retained records have no room for it.
+    RetainLimit,
+    /// The publisher is numbered, and has no number for its topic.
+    TopicLimit,
+    NoSocket,
+}

@@ -214,12 +214,16 @@ impl fanout::Record for Inbound {
         self.content().head
     }
 
+    fn bytes(&self) -> usize {
+        self.content().bytes
+    }
+
     fn is_retained_copy(&self) -> bool {
         self.is_opened() && self.is_retained_copy
     }
 
     fn has_number_of(&self, other: &Self) -> bool {
-        self.is_opened() && self.last_number == other.last_number
+        self.is_opened() && self.last_number != Batch::UNNUMBERED && self.last_number == other.last_number
     }
 }
 
@@ -274,10 +278,14 @@ impl Inbound {
         (self.last_number, self.is_retained_copy) = (last, is_copy);
     }
 
-    /// Returns the sequence number of the record at which a walk through this batch stands.
+    /// Returns the sequence number of the record at which a walk through this frame stands, or [`Batch::UNNUMBERED`].
     #[inline]
     pub(crate) fn number_at(&self, walk: &Walk<'_>) -> u64 {
-        self.last_number + 1 - u64::from(walk.left)
+        if self.is_opened() {
+            (self.last_number + 1).saturating_sub(walk.left.into())
+        } else {
+            Batch::UNNUMBERED
+        }
     }
 
     /// Returns whether it has a [remainder](Self::keep).

@@ -54,8 +54,9 @@ mod transport;
 
 pub(crate) use self::acceptor::{Owner, REST, TlsStep};
 pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
+pub(crate) use self::direct::Record;
 pub use self::error::IoError;
-pub(crate) use self::error::SendRefused;
+pub(crate) use self::error::{SendRefused, Unpublished};
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 #[cfg(unix)]
 pub use self::ipc::Binding;
@@ -68,7 +69,7 @@ pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
     Answered, Arrival, CLOSE_LINGER, Credential, Dial, HANDSHAKE_TIMEOUT, Handshake, KEEP_ALIVE_TIMEOUT,
-    Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, SubscriberCounts,
+    Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, Status, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;
 pub use backlog::Backlog;

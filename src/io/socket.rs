@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use super::medium::Medium;
 use crate::collections::slots::Key;
+use crate::fanout::Bound;
 use crate::keys::{KeyPair, PublicKey};
 use crate::name::ChannelName;
 use crate::secret::Secret;
 use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::SocketKind;
+use crate::wire::agreement::Numbering;
 use crate::wire::numbered::Source;
 
 /// The time limit of a handshake. It holds for a dial until the connection is ready, for an accepted connection until its first
@@ -59,8 +61,12 @@ pub(crate) enum Dial {
     /// A mesh node's socket to one bound ROUTER. After `Connected`, the socket addresses that ROUTER by its
     /// identity.
     Router,
-    /// A subscriber's socket to one publisher, which queues this many frames.
-    Sub(u32),
+    /// A subscriber's socket to one publisher.
+    Sub {
+        /// How many frames libzmq queues.
+        frames: u32,
+        numbering: Numbering,
+    },
 }
 
 /// A socket that had this many bytes may have been full, and have held back what its peer had sent.
@@ -104,10 +110,10 @@ pub(crate) enum Listen {
     Pub {
         /// The name for the log.
         channel: ChannelName,
-        /// How many frames it queues to each subscriber.
+        /// How many frames libzmq queues to each subscriber.
         frames: u32,
-        /// If the direct transport bounds those queues in bytes instead: that bound.
-        queue_bytes: Option<u64>,
+        /// The bound of those queues on the direct transport.
+        bound: Bound,
         /// How many changes of filters libzmq queues from each subscriber.
         filters_queued: u32,
         /// How many filters a subscriber may have on the direct transport.
@@ -116,13 +122,24 @@ pub(crate) enum Listen {
         subscribers_max: Option<u32>,
         /// How many subscribers must want the topic of a message that must not be dropped.
         subscribers_required: u32,
-        /// If a message replaces a waiting one of its topic: how many frames the direct transport queues then.
-        latest_frames: Option<u32>,
+        /// Whether a message replaces a waiting one of its topic.
+        keeps_latest: bool,
         /// How many bytes of the newest messages the direct transport retains for later filters.
         retained_bytes: Option<u64>,
-        /// If the channel is numbered: what the direct transport names in its markers.
-        source: Option<Source>,
+        numbering: Numbering,
+        /// What its envelopes name.
+        source: Source,
     },
+}
+
+/// A message of a publisher's engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    Beacon,
+    /// Makes a numbered publisher ready at its new subscribers.
+    Announcement,
+    /// The publisher has stopped.
+    Stop,
 }
 
 /// What becomes of records that were sent but have not left when a socket is closed.

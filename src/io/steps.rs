@@ -171,11 +171,6 @@ impl Io {
         self.own().map_or((0, 0), Direct::progress)
     }
 
-    /// Writes or queues all that a publisher has gathered.
-    pub(crate) fn empty_staging(&mut self, socket: SocketId) {
-        on_direct!(self, sockets => sockets.empty_staging(&mut self.shared, socket));
-    }
-
     /// Writes the rest of a socket's message now, if that waits only for its steps.
     pub(crate) fn hurry(&mut self, socket: SocketId) {
         on_direct!(self, sockets => sockets.hurry(&mut self.shared, socket));

@@ -10,8 +10,8 @@ use crate::logs::anonymous;
 use crate::requests::ReplyToken;
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::topology::{Topology, TopologyEnd};
+use crate::state::ids::ConnectionIx;
+use crate::state::topology::Topology;
 
 /// A late reply adds this to a server's score, and a timely reply subtracts one. So the score rises while more than a
 /// fifth of the replies are late. A majority would be too much to ask: fair queueing keeps light callers timely beside
@@ -28,26 +28,12 @@ const SLEEP_MAX: Duration = Duration::from_millis(250);
 /// A loop that catches up within this time has only met a burst.
 const BACKLOG_TIME_MIN: Duration = Duration::from_secs(2);
 
-/// Notes that a classic subscriber has got a status record, which only a numbered publisher sends.
-#[cold]
-pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
-    let topology = core.topologies.get(topology);
-    // Without a filter, no payload reaches the host.
-    if matches!(&topology.end, TopologyEnd::Subscriber(state) if !state.filters().is_empty()) {
-        topology.hints.numbered_publisher.give(anonymous!(
-            "{}: a publisher is numbered and this subscriber is not, so payloads arrive inside envelopes; \
-             set `numbered` at both ends",
-            topology.name
-        ));
-    }
-}
-
 /// Notes that a publisher's first record under the beacon's topic is no beacon.
 #[cold]
 pub(crate) fn note_greeting(topology: &Topology) {
     topology.hints.greeting.give(anonymous!(
         "{}: a publisher sends other records under the beacon's topic, as an XPUB does that greets each subscription; only a \
-         classic subscriber with the empty filter can read it, after a reconnect; put `wakeful bridge --from pub` in between",
+         subscriber with the empty filter can read it, after a reconnect; put `wakeful bridge --from pub` in between",
         topology.name
     ));
 }

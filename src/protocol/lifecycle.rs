@@ -227,6 +227,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         certificate: core.certificate(connection),
         keeps_latest: state.settings().keeps_latest(),
         has_backpressure: state.settings().has_backpressure,
+        run: connection.run(),
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -236,7 +237,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.ready_at = Some(moment.now);
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
     if let Some(feed) = &mut connection.feed {
-        feed.replace_source(Some(source.clone()));
+        feed.set_source(source.clone());
     }
     core.topologies.get_mut(topology).totals.opened += 1;
     let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters().is_empty());

@@ -22,6 +22,7 @@ use super::{accepting, certificates, deadlines, flushing, retransmission, sessio
 use crate::clock::ClockTime;
 use crate::io::retries::WRITE_RETRY_INTERVAL;
 use crate::io::{Io, TlsStep};
+use crate::protocol::fanout::settling;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, Source};
 use crate::state::host::Handlers;
@@ -82,7 +83,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     ),
     row(Task::WriteRetries, write_retries, retry_writes),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
-    row(Task::Links, links, step_link),
+    row(Task::Links, links, |core| in_io(core, Io::step)),
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
     row(Task::Publishers, publishers, |core| in_io(core, Io::step_publisher)),
@@ -112,7 +113,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::TimeOuts, |core| Callees::Peers.need(core), |core| Callees::Peers.expire(core)),
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
     row(Task::Places, places::need, places::expire),
-    row(Task::Subscribers, subscribers, publishing::settle),
+    row(Task::Subscribers, subscribers, settling::settle),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
     row(Task::Reminders, |core| Need::without_wakeup(core.timers.reminder_at()), timers::remind),
     row(Task::Certificates, |core| Need::without_wakeup(core.timers.review_at), certificates::review_all),
@@ -233,13 +234,6 @@ fn in_io(core: &mut Core, step: fn(&mut Io)) {
     intake::take_input(core);
 }
 
-/// The step may apply a subscriber's cancel. The records of an open envelope were accepted before that, and must still
-/// find the filter.
-fn step_link(core: &mut Core) {
-    publishing::send_envelopes(core);
-    in_io(core, Io::step);
-}
-
 fn write(core: &mut Core) {
     flushing::flush_waiting(core);
     intake::take_input(core);
@@ -342,7 +336,7 @@ fn step_tls(core: &mut Core) {
 }
 
 fn subscribers(core: &Core) -> Need {
-    Need::timer(DueReason::Probe, publishing::settles_at(core)).rechecked_if(!core.sending.changed.is_empty())
+    Need::timer(DueReason::Probe, settling::settles_at(core)).rechecked_if(!core.sending.changed.is_empty())
 }
 
 /// Each failed dial queues an event, so dials wait while the host is behind with those.

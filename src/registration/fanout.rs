@@ -11,13 +11,13 @@ use super::{intents, keys, registry};
 use crate::config::{FILTER_BYTES_MAX, Transport, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
-use crate::fanout::{self, Settings};
+use crate::fanout::{self, Settings, TopicTable};
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
+use crate::protocol::fanout::broadcast::RECORDS_PER_REFRESH;
 use crate::protocol::fanout::feeds::with_feed;
 use crate::protocol::fanout::publishing;
-use crate::protocol::fanout::publishing::RECORDS_PER_REFRESH;
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -25,10 +25,11 @@ use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
-use crate::state::topology::publishing::{Numbers, Publishing};
+use crate::state::topology::publishing::{Broadcast, Numbers, Publishing};
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::RESERVED_TOPIC;
+use crate::wire::agreement::Numbering;
 use crate::wire::numbered::{Source, channel_id};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in
@@ -42,15 +43,15 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// The settings of a publisher, which sends one channel's records to many [`Subscriber`]s.
 ///
 /// Register it with [`Engine::bind_publisher`](crate::Engine::bind_publisher), and then call
-/// [`publish`](crate::Engine::publish). By default, a slow or late subscriber misses records without noticing.
-/// [`numbered`](Self::numbered) reports the gaps, [`retain_latest`](Self::retain_latest) brings subscribers up to date,
+/// [`publish`](crate::Engine::publish). By default, a slow or late subscriber misses records, and a slow one gets an
+/// [`Event::Gap`](crate::Event::Gap) for them. [`retain_latest`](Self::retain_latest) brings subscribers up to date,
 /// and [`try_publish`](crate::Engine::try_publish) lets you wait for slow ones.
 /// [The front page](crate#publish-and-subscribe) shows both ends, and the manual explains
 /// [these choices](crate::manual::fanout).
 ///
 /// ```
 /// use wakeful::{ChannelName, Publisher};
-/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?).numbered();
+/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
@@ -111,7 +112,7 @@ impl Publisher {
             channel,
             binds: vec![bind],
             credentials: Credentials::default(),
-            common: Common::default(),
+            common: Common::DEFAULT,
             filters_queued_max: 16,
             filters_max: 1 << 16,
             subscribers_max: None,
@@ -139,6 +140,13 @@ impl Publisher {
     /// ```
     pub fn also_bind(mut self, bind: BindEndpoint) -> Self {
         self.binds.push(bind);
+        self
+    }
+
+    /// Sets the largest record that [`publish`](crate::Engine::publish) accepts, topic and parts together, in bytes. 0 means no limit
+    /// and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN).
+    pub fn message_bytes_max(mut self, bytes: u32) -> Self {
+        self.common.message_bytes_max = bytes;
         self
     }
 
@@ -174,16 +182,16 @@ impl Publisher {
     /// replay can take many seconds, unless the publisher has `keep_latest` too.
     ///
     /// Retained records leave as fast as their subscriber reads, between new records. If a topic
-    /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames. Up to 128 retained
+    /// gets a new record first, the subscriber gets only that. Records no longer share frames. Up to 128 retained
     /// records, or about 64 KiB, can wait beyond the bound of a queue.
     ///
     /// The records for one filter come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay
     /// is sent or counted like any queued record. That takes one step over the topics of each subscriber whose replay
-    /// is not over. After a reconnect, a classic channel repeats them all. A numbered one delivers only those that the
-    /// subscriber lacks, even if a `Gap` has counted them. On both kinds of channel, removing a filter and adding it
+    /// is not over. After a reconnect, a subscriber gets them all again, even if a `Gap` has counted them. A
+    /// [numbered](Subscriber::numbered) one gets only those that it lacks. Removing a filter and adding it
     /// again repeats its retained records.
     ///
-    /// If you dial a numbered publisher at two addresses, the second connection takes over after 6 s of silence on the
+    /// If you dial a publisher at two addresses, the second connection takes over after 6 s of silence on the
     /// first, and asks for the retained records again. If the publisher closes before that, its last records are
     /// missing, and the first connection ends with a reason other than `Orderly`, just as a single connection would.
     #[doc(alias = "last value cache")]
@@ -260,7 +268,7 @@ impl Publisher {
 
 /// The settings of a subscriber, which receives one channel's records from one or more [`Publisher`]s.
 ///
-/// Give it at least one [`filter`](Self::filter), register it with [`Engine::subscribe`](crate::Engine::subscribe), and
+/// Give it at least one [`filter`](Self::filter), or [`filters_later`](Self::filters_later). Register it with [`Engine::subscribe`](crate::Engine::subscribe), and
 /// handle [`Event::Published`](crate::Event::Published). [The front page](crate#publish-and-subscribe) shows both ends.
 /// Its publishers come either from fixed endpoints or from [a service registry](crate::manual::discovery), never from
 /// both.
@@ -269,7 +277,6 @@ impl Publisher {
 /// use wakeful::{ChannelName, Subscriber};
 /// let subscriber = Subscriber::new(ChannelName::new("ticks")?)
 ///     .publisher("tcp://127.0.0.1:5556".parse()?)
-///     .numbered()
 ///     .filter(b"EUR");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -283,7 +290,7 @@ impl Publisher {
 ///    deadline, but at least 200 ms and at most 700 ms. [`backpressure`](Self::backpressure) omits this reading.
 /// 2. It cancels its filters, and handles the rest of the stream. That includes the retained records that it still lacks.
 ///
-/// A numbered publisher on the direct transport marks the end of its stream, so the drain gets every queued record,
+/// A publisher on the direct transport marks the end of its stream, so the drain gets every queued record,
 /// however slow the link is. Later records are not reported as a gap. If the publisher closes without a drain of its own just
 /// then, the cancel can reset the connection and destroy the records in transit, which makes the drain incomplete.
 ///
@@ -298,6 +305,8 @@ pub struct Subscriber {
     endpoints: Vec<Endpoint>,
     descriptors: Vec<PublisherDescriptor>,
     filters: Vec<Vec<u8>>,
+    may_lack_filters: bool,
+    publisher_channel: Option<ChannelName>,
     common: Common,
     credentials: Credentials,
     reports_caught_up: bool,
@@ -305,8 +314,7 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Creates a subscriber without publishers, filters or a limit on the size of records. Without a filter, a
-    /// subscriber learns which publishers are alive, but receives no records. The first list of publishers decides
+    /// Creates a subscriber without publishers, filters or a limit on the size of records. The first list of publishers decides
     /// whether the subscriber takes endpoints or descriptors from then on.
     pub fn new(channel: ChannelName) -> Self {
         Self {
@@ -314,7 +322,9 @@ impl Subscriber {
             endpoints: Vec::new(),
             descriptors: Vec::new(),
             filters: Vec::new(),
-            common: Common::default(),
+            may_lack_filters: false,
+            publisher_channel: None,
+            common: Common::DEFAULT,
             credentials: Credentials::default(),
             reports_caught_up: false,
             has_backpressure: false,
@@ -350,9 +360,25 @@ impl Subscriber {
         self
     }
 
+    /// Lets the subscriber begin without a filter, which is otherwise refused as a likely mistake. It learns which publishers are
+    /// alive, but receives no record until [`add_filter`](crate::Outbox::add_filter).
+    pub fn filters_later(mut self) -> Self {
+        self.may_lack_filters = true;
+        self
+    }
+
+    /// Names the channel of the publishers, if that is meant to differ from this subscriber's. An engine has one subscriber for
+    /// each channel, so this lets it read one feed twice. Events still name the subscriber's own channel.
+    ///
+    /// A publisher of any other channel fails as [`RejectReason::ChannelMismatch`](crate::RejectReason::ChannelMismatch).
+    pub fn publisher_channel(mut self, channel: ChannelName) -> Self {
+        self.publisher_channel = Some(channel);
+        self
+    }
+
     /// Asks for [`Event::CaughtUp`](crate::Event::CaughtUp), which follows the last [retained](Publisher::retain_latest) record of a
     /// connect or of an added filter. It also proves that the publisher has the filter, even if that publisher retains nothing.
-    /// The subscriber must be [`numbered`](Self::numbered).
+    /// A [`classic`](Self::classic) subscriber cannot have it, and one on libzmq must be [`numbered`](Self::numbered).
     ///
     /// Your state is then at least as new as the publisher's was when it received the filter. In tokio and Python, that holds only if
     /// their queue has discarded nothing.
@@ -361,7 +387,7 @@ impl Subscriber {
     /// [`add_filter`](crate::Outbox::add_filter), unless you remove that filter first. If two connections lead to one publisher,
     /// the events of the second can come up to 5 s late.
     ///
-    /// A publisher on libzmq causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
+    /// A classic publisher, or one on libzmq, causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
     /// So does one behind a ZeroMQ proxy, because it takes the proxy for a single subscriber, and replays each filter only once.
     #[doc(alias = "wait_for_historical_data")]
     pub fn report_caught_up(mut self) -> Self {
@@ -380,7 +406,7 @@ impl Subscriber {
     /// A pause counts as at most 1 s against a publisher's deadline, however long it lasts. A new publisher becomes ready,
     /// and the last records and the end of a closed one arrive, only after the pause. A drain waits for that, too.
     ///
-    /// With this setting, a drain does not read ahead from a numbered publisher on the direct transport. So it does not
+    /// With this setting, a drain does not read ahead from a publisher on the direct transport. So it does not
     /// release a producer that waits in `try_publish`, and the backlog does not grow.
     #[doc(alias("push back", "pause"))]
     pub fn backpressure(mut self) -> Self {
@@ -404,7 +430,7 @@ impl Subscriber {
     /// limit.
     #[doc(alias = "ZMQ_MAXMSGSIZE")]
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.common.record_bytes_max = bytes;
+        self.common.message_bytes_max = bytes;
         self
     }
 }
@@ -458,7 +484,9 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         reports,
         retained_bytes,
     } = publisher;
-    let frames = common.publisher_frames(core)?;
+    let common = common.on(core.config.transport)?;
+    // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
+    let frames = common.frames(2);
     core.host.check_running()?;
     if core.topologies.publisher(&channel).is_some() {
         return Err(RegisterError::SecondPublisher { channel });
@@ -467,17 +495,17 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let checked = credentials.check(core, (ClientKind::Unnamed, &Vec::from_iter(&binds)), None)?;
     let is_keyed = checked.keys.is_some() || checked.secret.is_some();
     let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
-    let (filters_queued, latest_frames) = (filters_queued_max, common.latest_frames(core, frames)?);
-    let source = common.is_numbered.then(|| Source { channel: channel_id(&channel), run: random() });
+    let source = Source { channel: channel_id(&channel), run: random() };
     let kind = Listen::Pub {
         channel: channel.clone(),
         frames,
-        queue_bytes: common.counted_bytes(core),
-        filters_queued,
+        bound: common.publisher_bound(),
+        filters_queued: filters_queued_max,
         filters_max,
         subscribers_max,
         subscribers_required,
-        latest_frames,
+        keeps_latest: common.keeps_latest,
+        numbering: common.numbering,
         retained_bytes,
         source,
     };
@@ -491,13 +519,21 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {
-        refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
+        is_numbered: common.is_numbered(),
         reports: reports.then(std::collections::VecDeque::new),
-        numbers: source.map(|source| Numbers::new(source, retained_bytes.is_none())),
+        broadcast: (core.config.transport != Transport::Direct).then(|| Broadcast {
+            frames: 0,
+            refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
+            numbers: common.is_numbered().then(|| Numbers {
+                topics: TopicTable::new(source),
+                envelope: Vec::new(),
+                index: 0,
+            }),
+        }),
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound, check, state };
-    checked.register(core, index, Topology::new(topology, None, common.record_bytes_max, None, end));
+    checked.register(core, index, Topology::new(topology, None, common.message_bytes_max, None, end));
     publishing::beacon(core, index);
     Ok(first)
 }
@@ -523,20 +559,21 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         endpoints,
         descriptors,
         filters,
+        may_lack_filters,
+        publisher_channel,
         common,
         credentials,
         reports_caught_up,
         has_backpressure,
     } = subscriber;
     core.host.check_running()?;
-    if reports_caught_up && !common.is_numbered {
+    let common = common.on(core.config.transport)?;
+    if reports_caught_up && common.numbering == Numbering::Off {
         return Err(RegisterError::CatchUpNeedsNumbered);
     }
     if has_backpressure && common.keeps_latest {
         return Err(RegisterError::BackpressureWithKeepLatest);
     }
-    let (frames_max, bytes_max) = (common.frames(core, 1)?, common.record_bytes_max);
-    let topics_max = common.latest_frames(core, frames_max)?;
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
     }
@@ -545,23 +582,27 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         return Err(RegisterError::MixedSources { channel });
     }
     filters.iter().try_for_each(|filter| check_filter(filter))?;
+    if filters.is_empty() && !may_lack_filters {
+        return Err(RegisterError::NoFilter { channel });
+    }
     let is_described = endpoints.is_empty();
     let manual = endpoints.into_iter().map(|endpoint| (endpoint, Expected::default()));
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
     let checked = credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
     let settings = Settings {
-        channel: common.is_numbered.then(|| channel_id(&channel)),
-        bytes_max: bytes_max as usize,
-        frames_max,
-        topics_max,
+        numbering: common.numbering,
+        channel: channel_id(publisher_channel.as_ref().unwrap_or(&channel)),
+        bytes_max: common.message_bytes_max as usize,
+        frames_max: common.frames(1),
+        latest: common.latest_bound(),
         has_backpressure,
         reports_caught_up,
     };
     let end = TopologyEnd::Subscriber(fanout::Subscription::new(settings, filters));
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
-    checked.register(core, index, Topology::new(topology, None, bytes_max, registry, end));
+    checked.register(core, index, Topology::new(topology, None, common.message_bytes_max, registry, end));
     intents::replace(core, index, wanted, is_described);
     Ok(())
 }

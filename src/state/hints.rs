@@ -7,7 +7,6 @@ use crate::logs::Hint;
 
 #[derive(Debug, Default)]
 pub(crate) struct RegistrationHints {
-    pub(crate) numbered_publisher: Hint,
     pub(crate) greeting: Hint,
     pub(crate) shedding: Hint,
     pub(crate) busy_pool: Hint,

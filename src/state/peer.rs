@@ -301,8 +301,10 @@ pub enum Failure {
     Protocol,
     /// The engine could not open a socket for the attempt.
     NoSocket,
-    /// The subscriber is numbered, and the publisher is not.
+    /// The subscriber is [numbered](crate::Subscriber::numbered), and the publisher sends it no numbers.
     NotNumbered,
+    /// The publisher is [numbered](crate::Publisher::numbered), and the subscriber is not and cannot agree with it.
+    Numbered,
     /// The other side does not accept this side's secret.
     SecretRefused,
     /// This side has a secret, and the other side takes none. If that side closes first, the failure is `NotZeroMq`.
@@ -415,6 +417,7 @@ impl Failure {
         Self::Protocol => "protocol",
         Self::NoSocket => "noSocket",
         Self::NotNumbered => "notNumbered",
+        Self::Numbered => "numbered",
         Self::SecretRefused => "secretRefused",
         Self::NoSecret => "noSecret",
         Self::PermissionDenied => "permissionDenied",
@@ -438,9 +441,11 @@ impl fmt::Display for Failure {
             Self::KeysWanted => "the other side requires keys or a secret, and this side has none",
             Self::TimedOut => "no admission or first record arrived in time",
             Self::Refused(reason) => return write!(f, "refused: {reason}"),
+            Self::Unexpected(reason @ RejectReason::ChannelMismatch) => return write!(f, "the other side is not the expected one: {reason}; if a publisher's channel is meant to differ, name it with `publisher_channel`"),
             Self::Unexpected(reason) => return write!(f, "the other side is not the expected one: {reason}"),
             Self::Protocol => "the other side broke the protocol",
-            Self::NotNumbered => "the publisher does not number its records",
+            Self::NotNumbered => "the publisher does not number its records: set `numbered` at both ends or at neither",
+            Self::Numbered => "the publisher is numbered, and cannot agree on that with this subscriber: set `numbered` here too",
             Self::SecretRefused => "the other side does not accept this side's secret",
             Self::NoSecret => "this side has a secret, and the other side takes none",
             Self::HttpStatus(status) => return write!(f, "the other side answered with HTTP status {status}"),

@@ -1,25 +1,26 @@
-//! The fast path for a numbered feed of many topics, on the direct transport.
+//! The fast path for envelopes of many topics, on the direct transport.
 //!
 //! Only consecutive records of one topic share an envelope, so each quote of a market feed has its own. Such envelopes
 //! are delivered straight from the link's read buffer, behind one that has taken the general path. That one has
 //! done what is the same for all of them, such as noting the publisher's sign of life.
 //!
-//! This path takes only the record that its topic expects next, and decides nothing else. It stops in front of a gap, a
+//! This path takes only the record that its topic expects next, or a wanted one without a number, and decides nothing else.
+//! It stops in front of a gap, a
 //! duplicate, a new or unwanted topic, and any other frame, which are all left to `published.rs`.
 //!
 //! A handler can pause, drain or close the subscriber, remove a filter, or panic. So each record is checked against the
 //! present state, and is out of the link's input before its handler runs.
 
 use super::events::ToHost;
-use crate::fanout::{Feed, Novelty, RunIx, Settings, Subscription, sure};
-use crate::host::Event;
+use crate::fanout::{Batch, Feed, RunIx, Settings, Subscription, sure};
 use crate::io::{Received, SocketId};
 use crate::protocol::receiving::intake::step_done;
 use crate::rotation::Load;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::wire::numbered::{Single, Source};
+use crate::wire::agreement::Format;
+use crate::wire::numbered::{Place, Single, Source};
 use crate::wire::zmtp;
 
 /// What stays the same for all envelopes of a connection.
@@ -29,6 +30,7 @@ struct FastPath {
     topology: TopologyIx,
     source: Source,
     run: RunIx,
+    is_agreed: bool,
     /// The largest record with its topic.
     bytes_max: usize,
 }
@@ -58,7 +60,7 @@ pub(super) fn deliver(
             && core.rotation.may_read()
             && !core.is_in_the_way()
         {
-            let Some((topic, Single { first, record, .. })) = path.take_next(core, &mut input, limit.bytes)
+            let Some((topic, Single { place, record })) = path.take_next(core, &mut input, limit.bytes)
             else {
                 qualifies = false;
                 break;
@@ -66,7 +68,8 @@ pub(super) fn deliver(
             let Received { parts, bytes, .. } = Received::batched(record);
             run.records += 1;
             run.bytes += bytes as u64;
-            host.pass_published(core, index, first + 1, Event::Published { publisher, topic, parts });
+            let number = place.map_or(Batch::UNNUMBERED, |place| place.first + 1);
+            host.pass_published(core, (index, publisher), number, topic, parts);
         }
         if run.records == 0 {
             return;
@@ -84,8 +87,9 @@ impl FastPath {
             index: connection.id.index(),
             socket,
             topology: connection.topology,
-            source: Source { channel: channel?, run: connection.run()? },
+            source: Source { channel, run: connection.run()? },
             run: sure(connection.feed.as_ref())?.active_run(subscriber)?,
+            is_agreed: connection.feed_is(|feed| feed.format() == Format::Agreed),
             bytes_max: if bytes_max == 0 { usize::MAX } else { bytes_max },
         })
     }
@@ -103,19 +107,23 @@ impl FastPath {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope)?;
         let connection = sure(core.table.get(self.index))?;
-        let topics = sure(core.topologies.subscribing(self.topology))?.topics(self.run);
+        let subscription = sure(core.topologies.subscribing(self.topology))?;
         // A drain must see each frame, to know when the stream is quiet.
         let qualifies = connection.may_deliver()
             && !connection.feed_is(Feed::is_draining)
             && name.len() + single.record.parts.len() <= self.bytes_max
             && (single.record.parts.len() as u64) < run_bytes
-            && topics.expects(single.topic, name, single.first);
+            && match single.place {
+                Some(Place { topic, first }) => subscription.topics(self.run).expects(topic, name, first),
+                None => self.is_agreed && subscription.filters().fit(name),
+            };
         if !qualifies || !core.io.consume(self.socket, &input[..input.len() - rest.len()]) {
             return None;
         }
         *input = rest;
-        let noted = topics.note_records(single.topic, single.first..single.first + 1);
-        debug_assert_eq!(noted, (Novelty::New, None));
+        if let Some(place) = single.place {
+            subscription.topics(self.run).note_expected(place.topic);
+        }
         Some((name, single))
     }
 }

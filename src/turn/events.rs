@@ -11,7 +11,9 @@
 //! 3. **Backpressure.** If the queue is very long and a record's handler adds to it, the next record of that peer waits
 //!    for the added events. Otherwise records could cause events faster than the host takes them.
 
+use crate::fanout::PublisherInfo;
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
+use crate::io::Parts;
 use crate::protocol::flushing;
 use crate::protocol::session::{closing, output, scan};
 use crate::rotation::AccountKey;
@@ -98,17 +100,18 @@ impl<'a> ToHost<'a> {
         }
     }
 
-    /// Passes a published record to the host. During that call, `Outbox::sequence` can find its sequence number.
+    /// Passes a published record to the host. During that call, `Outbox::sequence` can find its sequence `number` too.
     #[inline(always)]
     pub(super) fn pass_published(
         &mut self,
         core: &mut Core,
-        index: ConnectionIx,
-        sequence: u64,
-        record: Event<'_>,
+        (index, publisher): (ConnectionIx, &PublisherInfo),
+        number: u64,
+        topic: &[u8],
+        parts: Parts<'_>,
     ) {
-        core.receiving.published = Some((index, sequence));
-        self.pass(core, record);
+        core.receiving.published = Some((index, number));
+        self.pass(core, Event::Published { publisher, topic, parts, sequence: publisher.sequence(number) });
         core.receiving.published = None;
     }
 }

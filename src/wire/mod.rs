@@ -9,6 +9,8 @@
 #[doc(hidden)]
 mod admission;
 #[doc(hidden)]
+pub mod agreement;
+#[doc(hidden)]
 pub mod batch;
 mod beacon;
 mod body;

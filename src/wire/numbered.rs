@@ -1,4 +1,4 @@
-//! The records of a numbered fanout channel (WIRE.md). Each has two frames: the topic, and an envelope.
+//! The records of a fanout connection that is numbered, by a setting or by agreement (WIRE.md). Each has two frames: the topic, and an envelope.
 
 use std::num::NonZeroU16;
 
@@ -18,18 +18,18 @@ pub(crate) const JOINING_FILTER: [u8; 8] = {
     let [a, b, c, d, e, last] = STATUS_TOPIC;
     [a, b, c, d, e, last, 0, 0]
 };
-/// The most topics of one run of a numbered publisher.
+/// The most topics that one run of a publisher numbers.
 pub const TOPICS_MAX: usize = 1 << 18;
-/// The longest topic of a numbered channel, in bytes.
+/// The longest topic that a publisher numbers, in bytes.
 pub const TOPIC_BYTES_MAX: usize = 255;
 /// The largest envelope with more than one record.
 pub(crate) const ENVELOPE_BYTES_MAX: usize = 32 << 10;
+/// The size of the head that all kinds of envelope share.
+const CONTENT_AT: usize = 19;
 /// The position of the first record in an envelope.
 pub(crate) const RECORDS_AT: usize = 27;
 /// How many counts a publisher puts into each envelope but the last.
 pub(crate) const COUNTS_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / 8;
-/// How many dropped topics fit into an envelope, however long their names are.
-pub(crate) const DROPPED_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / (13 + TOPIC_BYTES_MAX);
 
 /// An envelope's records begin below this number, so that no sum overflows.
 const FIRST_END: u64 = 1 << 63;
@@ -39,6 +39,9 @@ const RECORDS: u8 = 1;
 const COUNTS: u8 = 2;
 const STOPPED: u8 = 3;
 const DROPPED: u8 = 4;
+const UNNUMBERED: u8 = 5;
+const CHANGED: u8 = 6;
+const MISSED: u8 = 7;
 
 /// The channel and the run of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +50,7 @@ pub struct Source {
     pub run: u64,
 }
 
-/// The place of a record in its topic, on a numbered channel.
+/// The place of a record in its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Sequence {
@@ -55,6 +58,26 @@ pub struct Sequence {
     pub run: u64,
     /// How many records the topic has had, up to and including this one.
     pub number: u64,
+}
+
+/// Where the records of an envelope belong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Place {
+    /// The index of their topic.
+    pub topic: u32,
+    /// How many records the topic had before.
+    pub first: u64,
+}
+
+/// Returns the filters that a subscriber sets (`true`) and cancels before its own, if it expects envelopes.
+///
+/// The first offers to confirm that the publisher was heard. The first change then finds out whether the publisher has markers. If so,
+/// one comes before all records. A publisher that knows neither takes them for filters, which cannot exceed its `filters_max` while no
+/// other is set.
+pub(crate) fn joining_filters() -> impl Iterator<Item = ([u8; 8], bool)> {
+    [JOINING_FILTER, ChangeId::FIRST.filter()]
+        .into_iter()
+        .flat_map(|filter| [(filter, true), (filter, false)])
 }
 
 /// Returns the number that stands for a channel.
@@ -78,6 +101,44 @@ pub enum Content<'a> {
     Stopped,
     Marker(Marker),
     Dropped(DroppedList<'a>),
+    /// Records of a topic that has no numbers.
+    Unnumbered {
+        count: u32,
+    },
+    /// The counts of some topics, each a [`ChangedCount`].
+    Changed(&'a [[u8; 12]]),
+    /// The subscriber's queue has dropped this many records without a number.
+    Missed(u64),
+}
+
+impl Content<'_> {
+    /// Returns whether only an agreed connection may carry it under this topic.
+    pub(crate) fn needs_agreement(self, topic: &[u8]) -> bool {
+        match self {
+            Self::Records { .. } => topic == STATUS_TOPIC,
+            Self::Unnumbered { .. } | Self::Changed(_) | Self::Missed(_) => true,
+            Self::Counts { .. } | Self::Stopped | Self::Marker(_) | Self::Dropped(_) => false,
+        }
+    }
+}
+
+/// How many records one topic has had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChangedCount {
+    pub topic: u32,
+    pub count: u64,
+}
+
+impl ChangedCount {
+    pub fn of([a, b, c, d, count @ ..]: [u8; 12]) -> Self {
+        Self { topic: u32::from_be_bytes([a, b, c, d]), count: u64::from_be_bytes(count) }
+    }
+
+    /// Adds it to an envelope that [`Source::begin_changed`] has begun.
+    pub fn emit(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.topic.to_be_bytes());
+        out.extend_from_slice(&self.count.to_be_bytes());
+    }
 }
 
 /// An envelope that the subscriber's queue has dropped, without its records.
@@ -90,6 +151,9 @@ pub struct Dropped<'a> {
 }
 
 impl Dropped<'_> {
+    /// Its size without the name.
+    pub(crate) const HEAD_BYTES: usize = 13;
+
     /// Adds it to an envelope that [`Source::begin_dropped`] has begun.
     pub fn emit(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.topic.to_be_bytes());
@@ -134,11 +198,13 @@ impl ChangeId {
     pub(crate) const FIRST: Self = Self(NonZeroU16::MIN);
     /// Stands for no change, but asks for the retained records of all filters again. It gets no marker.
     pub(crate) const REPEAT: Self = Self(NonZeroU16::MAX);
+    /// Stands for no change on an agreed connection, but asks for the counts of all topics that match. It gets no marker.
+    pub(crate) const RECOUNT: Self = Self(NonZeroU16::new(u16::MAX - 1).unwrap());
 
     /// Never returns the first number again, whose marker cannot report a loss.
     pub(crate) fn next(self) -> Self {
         let next = Self(self.0.saturating_add(1));
-        if next == Self::REPEAT { Self::FIRST.next() } else { next }
+        if next == Self::RECOUNT { Self::FIRST.next() } else { next }
     }
 
     /// Returns the filter that a subscriber sets before this change, and cancels after it. The beacon's filter covers it, so
@@ -212,20 +278,16 @@ pub fn parse<'a>(
         let (index, rest) = rest.split_first_chunk()?;
         let index = Some(u32::from_be_bytes(*index)).filter(|index| (*index as usize) < TOPICS_MAX)?;
         let content = match (kind, topic == STATUS_TOPIC) {
-            (RECORDS, false) if topic.len() <= TOPIC_BYTES_MAX => {
+            (RECORDS, _) if topic.len() <= TOPIC_BYTES_MAX => {
                 let first =
                     Some(u64::from_be_bytes(*rest.first_chunk()?)).filter(|first| *first < FIRST_END)?;
-                let (mut at, mut count) = (RECORDS_AT, 0);
-                while at < envelope.len() || count == 0 {
-                    let fits = |record: &batch::Batched<'_>| {
-                        record.head.is_empty()
-                            && (bytes_max == 0 || topic.len() + record.parts.len() <= bytes_max)
-                            && (count == 0 || envelope.len() <= ENVELOPE_BYTES_MAX)
-                    };
-                    (at, count) = (batch::cut(envelope, at).filter(fits)?.end, count + 1);
-                }
-                Content::Records { topic: index, first, count }
+                Content::Records { topic: index, first, count: count_records(topic, envelope, bytes_max)? }
             }
+            (UNNUMBERED, _) => Content::Unnumbered { count: count_records(topic, envelope, bytes_max)? },
+            (CHANGED, true) if rest.len() % 12 == 0 && envelope.len() <= ENVELOPE_BYTES_MAX => {
+                Content::Changed(rest.as_chunks().0)
+            }
+            (MISSED, true) => Content::Missed(u64::from_be_bytes(rest.try_into().ok()?)),
             (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= ENVELOPE_BYTES_MAX => {
                 match Marker::of_index(index) {
                     Some(marker) if rest.is_empty() => Content::Marker(marker),
@@ -243,18 +305,33 @@ pub fn parse<'a>(
     read().ok_or(EnvelopeError::Malformed)
 }
 
-/// Returns the topic index of our own envelope of records, and how many records that topic had before.
+/// Checks the records of an envelope, and returns how many there are.
 #[inline]
-pub(crate) fn position_of(envelope: &[u8]) -> Option<(u32, u64)> {
-    let (rest, first) = envelope.get(..RECORDS_AT)?.split_last_chunk()?;
-    Some((u32::from_be_bytes(*rest.last_chunk()?), u64::from_be_bytes(*first)))
+fn count_records(topic: &[u8], envelope: &[u8], bytes_max: usize) -> Option<u32> {
+    let (mut at, mut count) = (RECORDS_AT, 0);
+    while at < envelope.len() || count == 0 {
+        let fits = |record: &batch::Batched<'_>| {
+            record.head.is_empty()
+                && (bytes_max == 0 || topic.len() + record.parts.len() <= bytes_max)
+                && (count == 0 || envelope.len() <= ENVELOPE_BYTES_MAX)
+        };
+        (at, count) = (batch::cut(envelope, at).filter(fits)?.end, count + 1);
+    }
+    Some(count)
+}
+
+/// Returns the place of our own envelope of records, unless they have no numbers.
+#[inline]
+pub(crate) fn place_of(envelope: &[u8]) -> Option<Place> {
+    let (rest, first) =
+        envelope.get(..RECORDS_AT).filter(|it| it[MAGIC.len()] == RECORDS)?.split_last_chunk()?;
+    Some(Place { topic: u32::from_be_bytes(*rest.last_chunk()?), first: u64::from_be_bytes(*first) })
 }
 
 /// The content of an envelope with one record.
 pub(crate) struct Single<'a> {
-    pub(crate) topic: u32,
-    /// How many records were published on the topic before.
-    pub(crate) first: u64,
+    /// `None` if the record has no number.
+    pub(crate) place: Option<Place>,
     pub(crate) record: batch::Batched<'a>,
 }
 
@@ -269,28 +346,46 @@ impl Source {
         let first = u64::from_be_bytes(*rest.first_chunk()?);
         let record = batch::cut(envelope, RECORDS_AT)?;
         let is_own = [m0, m1] == MAGIC
-            && kind == RECORDS
+            && (kind == RECORDS || kind == UNNUMBERED)
             && channel == self.channel.to_be_bytes()
             && *run == self.run.to_be_bytes();
         let is_single =
             record.head.is_empty() && record.end == envelope.len() && record.end <= ENVELOPE_BYTES_MAX;
-        (is_own && is_single && first < FIRST_END).then_some(Single {
-            topic: u32::from_be_bytes(*topic),
-            first,
-            record,
-        })
+        let place = Place { topic: u32::from_be_bytes(*topic), first };
+        let is_in_range = first < FIRST_END && (place.topic as usize) < TOPICS_MAX;
+        (is_own && is_single && is_in_range)
+            .then_some(Single { place: (kind == RECORDS).then_some(place), record })
     }
 
-    /// Begins an envelope. [`batch::put`] with an empty head adds each record.
+    /// Begins an envelope of records, which have no numbers without a `place`. [`batch::put`] with an empty head adds each record.
+    #[inline]
+    pub fn begin_at(self, place: Option<Place>, out: &mut Vec<u8>) {
+        let Place { topic, first } = place.unwrap_or(Place { topic: 0, first: 0 });
+        let mut head = [0; RECORDS_AT];
+        head[..CONTENT_AT]
+            .copy_from_slice(&self.head(if place.is_some() { RECORDS } else { UNNUMBERED }, topic));
+        head[CONTENT_AT..].copy_from_slice(&first.to_be_bytes());
+        out.extend_from_slice(&head);
+    }
+
     #[inline]
     pub fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {
-        self.begin(RECORDS, topic, out);
-        out.extend_from_slice(&first.to_be_bytes());
+        self.begin_at(Some(Place { topic, first }), out);
     }
 
-    pub fn emit_counts(self, topic: u32, counts: &[u64], out: &mut Vec<u8>) {
+    pub fn emit_counts<'a>(self, topic: u32, counts: impl IntoIterator<Item = &'a u64>, out: &mut Vec<u8>) {
         self.begin(COUNTS, topic, out);
-        out.extend(counts.iter().flat_map(|count| count.to_be_bytes()));
+        out.extend(counts.into_iter().flat_map(|count| count.to_be_bytes()));
+    }
+
+    /// Begins an envelope. [`ChangedCount::emit`] adds each entry.
+    pub fn begin_changed(self, out: &mut Vec<u8>) {
+        self.begin(CHANGED, 0, out);
+    }
+
+    pub fn emit_missed(self, records: u64, out: &mut Vec<u8>) {
+        self.begin(MISSED, 0, out);
+        out.extend_from_slice(&records.to_be_bytes());
     }
 
     pub fn emit_marker(self, marker: Marker, out: &mut Vec<u8>) {
@@ -306,11 +401,17 @@ impl Source {
         self.begin(STOPPED, 0, out);
     }
 
-    #[inline]
     fn begin(self, kind: u8, topic: u32, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[MAGIC[0], MAGIC[1], kind]);
-        out.extend_from_slice(&self.channel.to_be_bytes());
-        out.extend_from_slice(&self.run.to_be_bytes());
-        out.extend_from_slice(&topic.to_be_bytes());
+        out.extend_from_slice(&self.head(kind, topic));
+    }
+
+    #[inline]
+    fn head(self, kind: u8, topic: u32) -> [u8; CONTENT_AT] {
+        let mut head = [0; CONTENT_AT];
+        head[..3].copy_from_slice(&[MAGIC[0], MAGIC[1], kind]);
+        head[3..7].copy_from_slice(&self.channel.to_be_bytes());
+        head[7..15].copy_from_slice(&self.run.to_be_bytes());
+        head[15..].copy_from_slice(&topic.to_be_bytes());
+        head
     }
 }

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use super::agreement::Numbering;
+
 pub const GREETING_BYTES: usize = 64;
 /// The signature and the major version. A peer that has got these sends its whole greeting.
 pub const GREETING_BEGINNING: usize = 11;
@@ -127,20 +129,30 @@ pub struct Metadata<'a> {
     pub shared_bytes: Option<u64>,
     /// Whether a subscriber takes the envelopes that name dropped topics.
     pub takes_names: bool,
+    /// Whether a publisher or a subscriber numbers its records.
+    pub numbering: Numbering,
 }
 
 /// The property that carries [`Metadata::shared_bytes`].
 const RINGS_PROPERTY: &[u8] = b"X-Wakeful-Rings";
 /// The property that stands for [`Metadata::takes_names`].
 const NAMES_PROPERTY: &[u8] = b"X-Wakeful-Names";
+/// The property that carries [`Metadata::numbering`].
+const NUMBERING_PROPERTY: &[u8] = b"X-Wakeful-Numbering";
 
 impl<'a> Metadata<'a> {
     pub const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
-        Self { socket_type: socket_type.name(), identity, shared_bytes: None, takes_names: false }
+        Self {
+            socket_type: socket_type.name(),
+            identity,
+            shared_bytes: None,
+            takes_names: false,
+            numbering: Numbering::Off,
+        }
     }
 
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let mut metadata = Self { socket_type: &[], identity: &[], shared_bytes: None, takes_names: false };
+        let mut metadata = Self { socket_type: &[], ..Self::of(SocketType::Dealer, &[]) };
         while !bytes.is_empty() {
             let (name, rest) = split_short(bytes)?;
             let (length, rest) = rest.split_first_chunk()?;
@@ -154,6 +166,8 @@ impl<'a> Metadata<'a> {
                 metadata.shared_bytes = Some(value.try_into().map_or(u64::MAX, u64::from_be_bytes));
             } else if name.eq_ignore_ascii_case(NAMES_PROPERTY) {
                 metadata.takes_names = true;
+            } else if name.eq_ignore_ascii_case(NUMBERING_PROPERTY) {
+                metadata.numbering = Numbering::of_property(value);
             }
             bytes = rest;
         }
@@ -175,6 +189,9 @@ impl<'a> Metadata<'a> {
         }
         if self.takes_names {
             property(NAMES_PROPERTY, b"1");
+        }
+        if let Some(value) = self.numbering.to_property() {
+            property(NUMBERING_PROPERTY, value);
         }
     }
 }
@@ -322,6 +339,28 @@ fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
 #[inline]
 pub fn put_frame_header(out: &mut Vec<u8>, length: usize, has_more: bool) {
     put_header(out, if has_more { MORE } else { 0 }, length);
+}
+
+/// Writes a greater length into the header at `at`, which is that of the last frame in `out` and of its message.
+#[inline]
+pub(crate) fn lengthen_last_frame(out: &mut Vec<u8>, at: usize, length: usize) {
+    if let Ok(length) = u8::try_from(length) {
+        out[at + 1] = length;
+        return;
+    }
+    if out[at] & LONG == 0 {
+        widen_header(out, at);
+    }
+    out[at + 1..at + 9].copy_from_slice(&(length as u64).to_be_bytes());
+}
+
+#[cold]
+fn widen_header(out: &mut Vec<u8>, at: usize) {
+    const MORE_BYTES: usize = header_bytes(usize::MAX) - header_bytes(0);
+    let end = out.len();
+    out.extend_from_slice(&[0; MORE_BYTES]);
+    out.copy_within(at + 2..end, at + 2 + MORE_BYTES);
+    out[at] |= LONG;
 }
 
 /// Returns how many bytes come before a frame of this length.

@@ -38,7 +38,10 @@ const ORDER: [(&str, &str); 11] = [
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
-    ("src/protocol/fanout", "unread publishing feeds standby draining subscribing+undelivered"),
+    (
+        "src/protocol/fanout",
+        "unread broadcast publishing settling feeds standby draining subscribing+undelivered",
+    ),
     (
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh unidentified routes",

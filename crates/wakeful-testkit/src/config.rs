@@ -11,7 +11,6 @@ pub struct Config {
     pub share_time_max: Duration,
     pub receiving_time_max: Duration,
     pub queue_frames_max: u16,
-    pub published_records_max: u16,
     pub pause_records_max: u32,
     pub pause_bytes_max: u64,
     pub snapshot_entries_max: u32,
@@ -30,7 +29,6 @@ impl Default for Config {
             share_time_max: Duration::from_micros(250),
             receiving_time_max: Duration::from_millis(2),
             queue_frames_max: 128,
-            published_records_max: 1_000,
             pause_records_max: 10_000,
             pause_bytes_max: 64 << 20,
             snapshot_entries_max: 10_000,
@@ -54,13 +52,7 @@ impl Config {
                 }
             )+};
         }
-        set_if_changed!(
-            share_bytes_max,
-            share_time_max,
-            receiving_time_max,
-            queue_frames_max,
-            published_records_max
-        );
+        set_if_changed!(share_bytes_max, share_time_max, receiving_time_max, queue_frames_max);
         set_if_changed!(pause_records_max, pause_bytes_max, snapshot_entries_max, connections_max);
         set_if_changed!(requests_max, replies_max, retry_wait_max);
         self.seed.into_iter().fold(builder, EngineBuilder::seed)

@@ -102,12 +102,12 @@ impl Outbox<'_> {
         confirmation::defer(&mut self.core, connection)
     }
 
-    /// Returns the sequence number of the record that this handler has got in [`Event::Published`](crate::Event::Published). It is
-    /// `None` for any other event, and unless the subscriber is [numbered](crate::Subscriber::numbered).
+    /// Returns the `sequence` of the [`Event::Published`](crate::Event::Published) that this handler has got, for code that does not
+    /// see the event. It is `None` for any other event.
     #[inline]
     pub fn sequence(&self) -> Option<Sequence> {
         let (connection, number) = self.core.receiving.published?;
-        Some(Sequence { run: self.core.table.get(connection)?.run()?, number })
+        self.core.table.get(connection)?.source()?.sequence(number)
     }
 
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the

@@ -216,13 +216,13 @@ calls!(
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
     /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
-    /// not connected, its record is dropped. The subscriber of a numbered channel learns that, and the direct
+    /// not connected, its record is dropped. The subscriber learns that by an [`Event::Gap`](crate::Event::Gap), and the direct
     /// transport counts each drop for a connected subscriber in [`Counters`](crate::Counters).
     ///
     /// # Errors
     ///
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop, or near the end of a drain.
-    /// `TooLarge` above the limit of the publisher, `TopicLimit` on a numbered channel, and `RetainLimit`.
+    /// `TooLarge` above the limit of the publisher, `TopicLimit` if it is [numbered](crate::Publisher::numbered), and `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
         publishing::publish(&mut self.lend().core, channel, topic, parts, WhenFull::Drop)
     }
@@ -231,8 +231,8 @@ calls!(
     /// afterwards, unless its connection ends or [`keep_latest`](crate::Publisher::keep_latest) replaces it. Without any subscriber,
     /// the call succeeds, unless the publisher [requires some](crate::Publisher::require_subscribers).
     ///
-    /// For this call, a queue is full from half of its [bytes](crate::Publisher::queue_bytes_max) on, or from
-    /// [`queue_records_max`](crate::Publisher::queue_records_max) records on. It stays full until half of that has left.
+    /// For this call, a queue is full from half of its [bytes](crate::Publisher::queue_bytes_max) on.
+    /// It stays full until half of that has left.
     /// So the slowest subscriber sets the pace, and one that stops reading holds up its topics for as long as it is connected.
     /// [`SubscriberStatus::is_full`](crate::SubscriberStatus::is_full) shows which one that is. To go on without it, call
     /// [`publish`](Self::publish).
@@ -259,14 +259,14 @@ calls!(
     }
 
     /// Returns the sequence number of the last record that this host has published on a topic; before the first, that is 0. Send it
-    /// with a snapshot, so that a subscriber can compare it with [`Outbox::sequence`](crate::Outbox::sequence). Returns `None`
-    /// unless this host is the channel's [numbered](crate::Publisher::numbered) publisher.
+    /// with a snapshot, so that a subscriber can compare it with those of [`Event::Published`](crate::Event::Published). Returns
+    /// `None` if this host does not publish on the channel, or [gives the topic no numbers](crate::manual::fanout#gaps).
     pub fn last_sequence(&self, channel: &ChannelName, topic: &[u8]) -> Option<Sequence> {
-        publishing::last_sequence(&self.core.topologies, channel, topic)
+        publishing::topics(&self.core, channel)?.last_sequence(topic)
     }
 
     /// Drops the [retained](crate::Publisher::retain_latest) record of exactly this topic, and returns whether there was one.
-    /// Subscribers are not told, and still get it if it is in their queue. The topic still counts towards `TopicLimit`.
+    /// Subscribers are not told, and still get it if it is in their queue. The topic keeps its sequence number.
     ///
     /// # Errors
     ///
@@ -276,8 +276,8 @@ calls!(
     }
 
     /// Reports the number of `records` of a topic that your own queue has replaced by a newer one, for a subscriber
-    /// that [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself. On
-    /// a numbered channel, [`Event::Gap`](crate::Event::Gap) follows.
+    /// that [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself.
+    /// [`Event::Gap`](crate::Event::Gap) follows, unless the publisher sends no numbers.
     pub fn note_skipped(&mut self, publisher: &PublisherInfo, topic: &[u8], records: u64) {
         subscribing::note_skipped(&mut self.lend().core, publisher, topic, records);
     }

@@ -24,7 +24,8 @@ use super::{Feed, Step};
 use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect, Effects};
 use crate::fanout::subscription::{Path, Subscription};
-use crate::wire::numbered::{ChangeId, JOINING_FILTER, Marker};
+use crate::wire::agreement::Format;
+use crate::wire::numbered::{ChangeId, Marker};
 
 /// For which filters the host has the present state of one publisher. Filters are known by their stamps.
 #[derive(Debug, Default)]
@@ -45,17 +46,6 @@ enum Awaited {
     Delivery(u64),
 }
 
-/// Opens the connection of a numbered subscriber, before its filters.
-///
-/// The reserved filter offers to [`confirm`] that the publisher was heard. The first change then finds out whether the
-/// publisher has markers. If so, one comes before all records. A publisher that knows neither takes them for filters,
-/// which cannot exceed its `filters_max` while no other is set.
-pub(super) fn join(effects: &mut Effects) {
-    effects.subscribe(&JOINING_FILTER);
-    effects.cancel(&JOINING_FILTER);
-    effects.send_empty_change(ChangeId::FIRST);
-}
-
 /// Tells a publisher that a drain would now wait for its stream, so that it may count this subscriber as a required one.
 fn confirm(effects: &mut Effects) {
     effects.send_empty_change(ChangeId::FIRST);
@@ -66,11 +56,11 @@ impl<R: Record> Feed<R> {
         self.last_change.is_some()
     }
 
-    /// Begins to follow the markers of a numbered publisher that has become ready.
+    /// Begins to follow the markers of a publisher that has become ready.
     pub(crate) fn begin_catch_up(&mut self, cx: &mut Context<'_>, is_proxy: bool) {
         let reports_caught_up = cx.subscriber.settings().reports_caught_up;
         // A proxy may have withheld a first marker that asked for the confirmation.
-        if is_proxy && !self.has_markers() {
+        if is_proxy && !self.has_markers() && self.format != Format::Classic {
             confirm(cx.effects);
         }
         if self.has_markers() && !is_proxy {

@@ -16,7 +16,7 @@
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
 //!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
 //!    dead.
-//! 3. A numbered publisher on the direct transport acknowledges the cancel with a *marker*, behind all that it had
+//! 3. Unless the connection is classic, a publisher on the direct transport acknowledges the cancel with a *marker*, behind all that it had
 //!    queued. That end is exact at any pace and round trip. For any other stream, 200 ms without a record count as the
 //!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
 //! 4. A marker can overtake records that wait under `keep_latest`. `Delivering` lasts until the host has got them.
@@ -29,8 +29,8 @@
 //! # Taking a drain back
 //!
 //! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
-//! it has then missed records, and must be told. A numbered subscriber sets its filters again, and the sequence numbers
-//! show the gaps. A classic one has only the sign of a reconnect. So it finishes the drain, and dials anew.
+//! it has then missed records, and must be told. A feed sets its filters again, and the sequence numbers
+//! show the gaps. But a classic one has only the sign of a reconnect. So it finishes the drain, and dials anew.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect};
 use crate::fanout::subscription::Subscription;
 use crate::rotation::Watermark;
-use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
+use crate::wire::agreement::Format;
+use crate::wire::numbered::{ChangeId, Marker};
 
 /// A stream without markers has ended after this time without a record. With less, a hiccup of the network would end a drain before the
 /// queued records. With more, each such drain would take longer.
@@ -105,15 +105,13 @@ impl Drain {
         Self { stage: Stage::Done, review_at: None, watermark: None, quiet_since: now, must_reconnect: false }
     }
 
-    /// Restarts the quiet time at a frame with records. Beacons and counts do not restart it, because they keep coming after the cancel.
+    /// Restarts the quiet time.
     #[cold]
-    pub(super) fn note_frame(&mut self, topic: &[u8], now: WatchTime) {
-        if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
-            self.quiet_since = now;
-            // `ReadingAhead` keeps its watermark, or a live feed would postpone the cancel for ever.
-            if self.stage == Stage::AwaitingQuiet {
-                self.watermark = None;
-            }
+    pub(super) fn note_record(&mut self, now: WatchTime) {
+        self.quiet_since = now;
+        // `ReadingAhead` keeps its watermark, or a live feed would postpone the cancel for ever.
+        if self.stage == Stage::AwaitingQuiet {
+            self.watermark = None;
         }
     }
 }
@@ -202,7 +200,7 @@ impl<R: Record> Feed<R> {
     pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>) -> bool {
         let was_cancelled = self.is_cancelled();
         let Some(drain) = self.drain.as_mut().filter(|drain| !drain.must_reconnect) else { return false };
-        if was_cancelled && !cx.subscriber.is_numbered() {
+        if was_cancelled && self.format == Format::Classic {
             drain.must_reconnect = true;
             self.schedule_review(cx, Some(cx.now));
             return true;
@@ -212,8 +210,10 @@ impl<R: Record> Feed<R> {
         cx.effects.push(Effect::ReadAhead(false));
         if was_cancelled {
             cx.effects.push(Effect::SubscribeAll);
+            let gets_counts = self.ask_for_counts(cx);
+            self.lacks_counts &= !gets_counts;
             if let Some(catch_up) = &mut self.catch_up {
-                catch_up.is_resuming = true;
+                catch_up.is_resuming |= !gets_counts;
             }
             self.ask_for_new_marker(cx);
         }
@@ -275,7 +275,7 @@ impl<R: Record> Feed<R> {
         self.last_change = self.last_change.map(ChangeId::next);
         // Within a change, a cancel leaves the retained records that are still due. A classic publisher cannot show whether
         // it knows changes. To one on libzmq, the change is a filter that matches nothing.
-        let is_classic = !cx.subscriber.is_numbered() && !filters.is_empty();
+        let is_classic = self.format == Format::Classic && !filters.is_empty();
         let change = self.last_change.or(is_classic.then_some(ChangeId::FIRST));
         if let Some(change) = change {
             effects.subscribe(&change.filter());

@@ -2,21 +2,23 @@
 
 use super::*;
 use crate::collections::slots::Key;
-use crate::fanout::conflation::tests::{Quote, add};
+use crate::fanout::conflation::tests::{Quote, add, topics};
 use crate::name::ChannelName;
 use crate::wire::numbered::{JOINING_FILTER, Marker, STATUS_TOPIC, Source};
 use crate::wire::{BEACON_PAYLOAD, batch};
 
 const SOURCE: Source = Source { channel: 7, run: 9 };
 const NUMBERED: Settings = Settings {
-    channel: Some(SOURCE.channel),
+    numbering: Numbering::Always,
+    channel: SOURCE.channel,
     bytes_max: 0,
     frames_max: 100,
-    topics_max: None,
+    latest: None,
     has_backpressure: false,
     reports_caught_up: false,
 };
-const CLASSIC: Settings = Settings { channel: None, ..NUMBERED };
+const CLASSIC: Settings = Settings { numbering: Numbering::Off, ..NUMBERED };
+const DEFAULT: Settings = Settings { numbering: Numbering::ByAgreement, ..NUMBERED };
 
 /// A subscriber of the topic `A` with one feed, and the engine's part.
 struct Rig {
@@ -24,22 +26,32 @@ struct Rig {
     feed: Feed<Quote>,
     effects: Effects,
     now: WatchTime,
+    /// The feed before this one.
+    lost: Option<Path>,
 }
 
 impl Rig {
     fn new(settings: Settings) -> Self {
         let mut subscriber = Subscription::new(settings, vec![b"A".to_vec()]);
         let feed = Feed::new(subscriber.new_path(Key::NOTHING), &settings);
-        Self { subscriber, feed, effects: Effects::default(), now: WatchTime::START }
+        Self { subscriber, feed, effects: Effects::default(), now: WatchTime::START, lost: None }
     }
 
     /// Returns a feed whose publisher is ready. A numbered one has markers, and has sent its first counts.
     fn ready(settings: Settings) -> Self {
         let mut rig = Self::new(settings);
-        if settings.channel.is_some() {
+        rig.connect();
+        rig
+    }
+
+    /// Makes the publisher ready, which has the subscriber's setting.
+    fn connect(&mut self) {
+        let (numbering, rig) = (self.subscriber.settings().numbering, self);
+        rig.feed.meet(numbering);
+        if numbering != Numbering::Off {
             rig.marker(ChangeId::FIRST, false);
         }
-        rig.feed.replace_source(Some(Arc::new(PublisherInfo {
+        rig.feed.set_source(Arc::new(PublisherInfo {
             channel: ChannelName::new("ticks").unwrap(),
             endpoint: "tcp://127.0.0.1:1".parse().unwrap(),
             rid: None,
@@ -47,16 +59,31 @@ impl Rig {
             certificate: None,
             keeps_latest: false,
             has_backpressure: false,
-        })));
-        if settings.channel.is_some() {
+            run: rig.feed.run,
+        }));
+        if numbering != Numbering::Off {
             rig.call(|feed, cx| feed.begin_catch_up(cx, false));
             rig.count(0);
         }
-        rig
+    }
+
+    /// Loses the publisher, and dials the same run again.
+    fn reconnect(&mut self) {
+        self.call(Feed::end);
+        self.lost = Some(self.feed.path);
+        self.feed = Feed::new(self.subscriber.new_path(Key::NOTHING), self.subscriber.settings());
+        self.connect();
+    }
+
+    fn changed(&mut self, count: u64) -> Step {
+        self.envelope(&STATUS_TOPIC, |out| {
+            SOURCE.begin_changed(out);
+            ChangedCount { topic: 0, count }.emit(out);
+        })
     }
 
     fn call<T>(&mut self, act: impl FnOnce(&mut Feed<Quote>, &mut Context<'_>) -> T) -> T {
-        let Self { subscriber, feed, effects, now } = self;
+        let Self { subscriber, feed, effects, now, .. } = self;
         act(feed, &mut Context { subscriber, effects, is_live: feed.source.is_some(), now: *now })
     }
 
@@ -75,12 +102,16 @@ impl Rig {
         let mut bytes = Vec::new();
         emit(&mut bytes);
         let Ok(FrameKind::Envelope(content)) = self.frame(topic, &bytes) else { panic!("no valid envelope") };
+        let lost = self.lost;
         self.call(|feed, cx| {
             let step = feed.on_envelope(cx, topic, content);
-            if step != Step::Elect || feed.claim_run(cx.subscriber, cx.now, |_| true).is_none() {
+            let is_up = |path| Some(path) != lost;
+            let Some(previous) =
+                (step == Step::Elect).then(|| feed.claim_run(cx.subscriber, cx.now, is_up)).flatten()
+            else {
                 return step;
-            }
-            feed.take_over(cx, None);
+            };
+            feed.take_over(cx, previous, None);
             feed.on_envelope(cx, topic, content)
         })
     }
@@ -178,6 +209,73 @@ fn a_frame_of_another_kind_channel_or_run_or_beyond_the_limit_is_a_fault() {
 }
 
 #[test]
+fn an_envelope_ends_a_classic_connection_only_as_its_first_record_or_as_a_status() {
+    let (mut record, mut status) = (Vec::new(), Vec::new());
+    SOURCE.begin_records(0, 0, &mut record);
+    batch::put(&mut record, b"", &[b"payload"]);
+    SOURCE.emit_stopped(&mut status);
+    for settings in [CLASSIC, DEFAULT] {
+        assert_eq!(Rig::new(settings).frame(b"A", &record), Err(Fault::Numbered));
+        let mut rig = Rig::new(settings);
+        for (topic, part) in [(&b"A"[..], &b"ZN"[..]), (b"A", &record), (&STATUS_TOPIC, b"plain")] {
+            assert_eq!(rig.frame(topic, part), Ok(FrameKind::Record));
+        }
+        assert_eq!(rig.frame(&STATUS_TOPIC, &status), Err(Fault::Numbered));
+    }
+}
+
+#[test]
+fn only_an_agreed_connection_has_records_without_a_number_and_reports_their_drops() {
+    let unnumbered = |out: &mut Vec<u8>| {
+        SOURCE.begin_at(None, out);
+        batch::put(out, b"", &[b"payload"]);
+    };
+    let mut rig = Rig::ready(DEFAULT);
+    assert_eq!(rig.envelope(b"A", unnumbered), deliver(Batch::UNNUMBERED, false));
+    rig.envelope(&STATUS_TOPIC, |out| SOURCE.emit_missed(3, out));
+    assert_eq!(rig.effects(), [Effect::Gap((Arc::default(), 3))]);
+    let mut envelope = Vec::new();
+    unnumbered(&mut envelope);
+    assert_eq!(Rig::ready(NUMBERED).frame(b"A", &envelope), Err(Fault::Malformed));
+}
+
+#[test]
+fn after_a_reconnect_an_agreed_feed_asks_for_counts_and_takes_retained_records_again() {
+    let (mut agreed, mut numbered) = (Rig::ready(DEFAULT), Rig::ready(NUMBERED));
+    for rig in [&mut agreed, &mut numbered] {
+        rig.record(1);
+        assert_eq!(rig.effects(), []);
+        rig.reconnect();
+    }
+    let recount = ChangeId::RECOUNT.filter();
+    assert_eq!([agreed.effects(), numbered.effects()], [vec![set(&recount), cancel(&recount)], vec![]]);
+    assert_eq!(
+        [agreed.record(1), agreed.record(1), numbered.record(1)],
+        [deliver(1, true), Step::Nothing, Step::Nothing]
+    );
+    agreed.changed(4);
+    assert_eq!(agreed.effects(), [gap(3)]);
+}
+
+#[test]
+fn a_name_behind_the_first_record_of_its_topic_reports_the_records_that_this_has_replaced() {
+    let mut rig = Rig::ready(DEFAULT);
+    // The filter is newer than the connection, so the announcement says nothing of this topic.
+    rig.subscriber.add_filter(b"B");
+    rig.envelope(b"B", |out| {
+        SOURCE.begin_records(1, 7, out);
+        batch::put(out, b"", &[b"payload"]);
+    });
+    for _ in 0..2 {
+        rig.envelope(&STATUS_TOPIC, |out| {
+            SOURCE.begin_dropped(out);
+            numbered::Dropped { topic: 1, first: 4, name: b"B" }.emit(out);
+        });
+    }
+    assert_eq!(rig.effects(), [Effect::Gap((Arc::from(&b"B"[..]), 3))]);
+}
+
+#[test]
 fn each_record_is_delivered_once_or_is_in_one_gap() {
     let mut rig = Rig::ready(NUMBERED);
     assert_eq!(
@@ -205,7 +303,7 @@ fn a_dropped_record_is_a_gap_or_a_count_and_its_copy_is_wanted() {
 
 #[test]
 fn caught_up_follows_its_marker_and_the_records_that_wait_before_it() {
-    let mut rig = Rig::ready(Settings { reports_caught_up: true, topics_max: Some(9), ..NUMBERED });
+    let mut rig = Rig::ready(Settings { reports_caught_up: true, latest: Some(topics(9)), ..NUMBERED });
     let change = ChangeId::FIRST.next();
     assert_eq!(rig.effects(), [set(&change.filter()), cancel(&change.filter())]);
     add(rig.feed.conflation().unwrap(), b'A', 3, 3);
@@ -315,7 +413,7 @@ fn silence_ends_a_stage_only_when_nothing_waits_arrives_or_is_unread() {
         (quiet, false, false, [false, false]),
         (quiet, true, true, [false, false]),
     ] {
-        let mut rig = Rig::ready(Settings { topics_max: Some(9), ..CLASSIC });
+        let mut rig = Rig::ready(Settings { latest: Some(topics(9)), ..CLASSIC });
         if has_latest {
             add(rig.feed.conflation().unwrap(), b'A', 1, 1);
         }

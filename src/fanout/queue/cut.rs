@@ -1,13 +1,13 @@
 //! Cuts a queue: drops its backlog from the front, in steps. `total.rs` decides when.
 //!
-//! A cut drops only records of `publish` that the link has not begun. Control messages, names, records of `try_publish` and
+//! A cut drops only records of `publish` that the link has not begun. Control messages, losses, records of `try_publish` and
 //! replayed messages stay. So does all that precedes a marker, which has promised it. The queue drops new records until the
 //! cut has reached its end, so the subscriber misses one stretch of the feed.
 
 use super::entries::Position;
-use super::{Queue, list_name};
+use super::{Queue, list_loss};
 use crate::collections::pool::Pool;
-use crate::fanout::names::Name;
+use crate::fanout::losses::Loss;
 use crate::fanout::store::{EntryKind, Store};
 
 /// The progress of a cut.
@@ -38,13 +38,13 @@ impl Queue {
     }
 
     /// Continues the cut until it has dropped the weight in `allowance`, which it lowers. `note_drop` gets the key of each
-    /// dropped message, and returns the name that must take its place.
+    /// dropped message, and returns the loss that must take its place.
     pub(crate) fn cut_some(
         &mut self,
         allowance: &mut usize,
         store: &mut Store,
         pool: &mut Pool,
-        mut note_drop: impl FnMut(u32, &Store) -> Option<Name>,
+        mut note_drop: impl FnMut(u32, &Store) -> Option<Loss>,
     ) {
         self.first_to_cut(store);
         let goes_on = |key, store: &Store| {
@@ -53,7 +53,7 @@ impl Queue {
             has_allowance
         };
         let cut = |key, previous, store: &mut Store, pool: &mut Pool| match store.kind(key) {
-            EntryKind::Droppable => list_name(note_drop(key, store)?, previous, store, pool),
+            EntryKind::Droppable => list_loss(&mut self.names, note_drop(key, store)?, previous, store, pool),
             _ => Some(key),
         };
         let from = self.entries.ahead_of(self.cut.kept_end);

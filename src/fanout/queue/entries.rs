@@ -21,8 +21,8 @@ pub(super) struct Sums {
     pub(super) lossless: usize,
     /// How many of the host's records the messages carry.
     pub(super) records: u64,
-    /// How many entries are names.
-    pub(super) names: usize,
+    /// How many entries are losses.
+    pub(super) losses: usize,
 }
 
 impl Sums {
@@ -34,28 +34,28 @@ impl Sums {
             EntryKind::Droppable | EntryKind::Retained => sums,
             EntryKind::Lossless => Self { lossless: weight, ..sums },
             EntryKind::Control => Self { controls: weight, ..sums },
-            EntryKind::NameList | EntryKind::Names => Self { names: 1, ..Self::default() },
+            EntryKind::LossList | EntryKind::Losses => Self { losses: 1, ..Self::default() },
         }
     }
 
     #[inline]
     fn add(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, losses } = Self::of(key, store);
         self.weight += weight;
         self.controls += controls;
         self.lossless += lossless;
         self.records += records;
-        self.names += names;
+        self.losses += losses;
     }
 
     #[inline]
     fn remove(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, losses } = Self::of(key, store);
         self.weight -= weight;
         self.controls -= controls;
         self.lossless -= lossless;
         self.records -= records;
-        self.names -= names;
+        self.losses -= losses;
     }
 }
 
@@ -110,12 +110,12 @@ impl Entries {
         self.written += written;
     }
 
-    /// Puts a message in the place of another, and takes over one reference.
-    pub(super) fn replace(&mut self, index: usize, key: u32, store: &mut Store, pool: &mut Pool) {
+    /// Puts a message in the place of another, and returns the key of that one. The references change hands.
+    pub(super) fn replace(&mut self, index: usize, key: u32, store: &Store) -> u32 {
         let old = mem::replace(&mut self.keys[index], key);
         self.sums.add(key, store);
         self.sums.remove(old, store);
-        store.release(old, pool);
+        old
     }
 
     /// Lets `rewrite` decide on the entries from `from` on, for as long as `goes_on`. It gets each with the entry before it, and

@@ -3,11 +3,11 @@
 //!
 //! A queue counts as full at half of its bound, because the publisher's staging buffer may hold as many messages again. It
 //! stays full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
-//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
+//! message. With a bound of 64 MiB, calls are refused from 32 MiB on, and accepted again at 16.
 //!
 //! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a queue that
 //! `try_publish` has once found full keeps a *reserve*: an eighth of its bound, which only lossless messages may take. In
-//! the example, a flood then fills 1,750 slots, and up to 250 lossless messages can wait among its messages. A queue that
+//! the example, a flood then fills 56 MiB, and 8 MiB of lossless messages can wait among its messages. A queue that
 //! `try_publish` has filled by itself has more of those already, so there the reserve changes nothing. The reserve lasts
 //! as long as the connection, because a socket can take a whole queue at once, and a flood can refill that before the host
 //! tries again.
@@ -15,7 +15,7 @@
 //! Lossless messages that were accepted may not have been offered to the queue yet. They take their part of the reserve too.
 
 use super::Queue;
-use crate::fanout::bound::{Bound, Unit};
+use crate::fanout::bound::{Bound, weigh};
 use crate::fanout::store::{Contents, Store};
 
 /// The reserve is the bound of a queue divided by this. With a smaller reserve, fewer lossless messages would pass in
@@ -43,15 +43,15 @@ pub(super) struct Room {
 
 impl Room {
     #[inline]
-    pub(super) fn note_offer(&mut self, contents: Contents, bytes: usize, store: &Store) {
+    pub(super) fn note_offer(&mut self, contents: Contents, bytes: usize) {
         if contents.is_lossless {
-            self.accepted = self.accepted.saturating_sub(store.unit().weigh(1, bytes));
+            self.accepted = self.accepted.saturating_sub(weigh(1, bytes));
         }
     }
 }
 
 fn reserve_of(bound: Bound) -> usize {
-    (bound.weight_max / RESERVE_DIVISOR).max(1)
+    bound.weight_max / RESERVE_DIVISOR
 }
 
 impl Queue {
@@ -66,16 +66,10 @@ impl Queue {
         if self.room.has_reserve { reserve_of(bound).saturating_sub(self.entries.sums().lossless) } else { 0 }
     }
 
-    /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages. But if the queue counts
-    /// bytes, a flood of large messages keeps it beyond its bound for much of the time, so there the reserve is free at once.
+    /// Returns how much of the reserve is free. A new reserve is free at once, because a flood of large messages keeps the queue beyond
+    /// its bound for much of the time.
     fn free_reserve(&self, bound: Bound) -> usize {
-        let free = match bound.unit {
-            Unit::Messages => {
-                self.reserved(bound).min(bound.weight_max.saturating_sub(self.entries.sums().weight))
-            }
-            Unit::Bytes => self.reserved(bound),
-        };
-        free.saturating_sub(self.room.accepted)
+        self.reserved(bound).saturating_sub(self.room.accepted)
     }
 
     /// Returns whether the queue has room for a lossless message of any weight. Otherwise notes that the host waits.
@@ -98,7 +92,7 @@ impl Queue {
     pub(super) fn review_room(&mut self, store: &mut Store) {
         let bound = store.bound;
         // Replayed messages do not count, or a long replay would keep a short queue full until its end.
-        let weight = self.entries.sums().weight.saturating_sub(self.round.weight(bound.unit));
+        let weight = self.entries.sums().weight.saturating_sub(self.round.weight());
         let state = match self.room.state {
             State::Free if weight >= bound.weight_max / 2 => State::Full,
             State::Full | State::FullAndAwaited if weight <= bound.weight_max / 4 => State::Free,

@@ -1,7 +1,7 @@
-//! Paces the retained messages that are replayed to a subscriber. They enter the queue in *rounds* of up to 128 messages
+//! Paces the retained messages and the counts that a subscriber lacks. They enter the queue in *rounds* of up to 128 messages
 //! or 64 KiB, and the next round begins when the last has left. So new messages never wait behind much of a replay.
 //!
-//! Each round waits for the whole queue ahead of it, and in overload a queue in bytes is very long. So there a round may weigh an
+//! Each round waits for the whole queue ahead of it, and in overload the queue is very long. So there a round may weigh an
 //! eighth of the bound. *Overload* means that the queue has a backlog, and that the feed alone has outrun the link since the last
 //! round: the queue has grown, dropped a record, or refused one of `try_publish`. A subscriber that keeps up with the feed gets
 //! small rounds, because large ones would keep its backlog alive. So does one that has stalled, because no cut can free a round.
@@ -11,8 +11,8 @@
 
 use super::entries::{Entries, Position};
 use super::{BACKLOG_DIVISOR, Queue};
-use crate::fanout::bound::Unit;
-use crate::fanout::store::Store;
+use crate::fanout::bound::weigh;
+use crate::fanout::store::{EntryKind, Store};
 
 /// The most messages of a round. With more, a queue would exceed its bound further. With fewer, a replay of small
 /// messages would take more writes.
@@ -39,21 +39,21 @@ pub(super) struct Round {
     bytes: usize,
     /// The position behind the last of them.
     pub(super) end: Position,
-    /// What the round may weigh in bytes, if it has begun in overload.
+    /// What the round may weigh, if it has begun in overload.
     share: usize,
     /// The queue's weight behind the last replayed message of any round. It is 0 if the queue has since lacked room, or been empty.
     weight_after: usize,
 }
 
 impl Round {
-    pub(super) fn weight(&self, unit: Unit) -> usize {
-        unit.weigh(self.messages, self.bytes)
+    pub(super) fn weight(&self) -> usize {
+        weigh(self.messages, self.bytes)
     }
 
     /// Returns by how much the round raises the queue's bound.
     #[inline]
     pub(super) fn excess(&self) -> usize {
-        if self.share == 0 { 0 } else { self.weight(Unit::Bytes) }
+        if self.share == 0 { 0 } else { self.weight() }
     }
 
     /// Notes that the queue has dropped or refused a message.
@@ -74,25 +74,33 @@ impl Round {
 }
 
 impl Queue {
-    /// Returns whether the queue takes another replayed message. A bound is at least 2, and a round has at most half as
-    /// many messages, so a replay alone never fills a queue that counts messages.
-    pub(crate) fn takes_replayed(&self, pace: Pace, store: &Store) -> bool {
+    /// Returns whether the queue takes another replayed message.
+    pub(crate) fn takes_replayed(&self, pace: Pace) -> bool {
         let Round { messages, bytes, share, .. } = self.round;
         pace == Pace::AtOnce
-            || self.round.weight(Unit::Bytes) < share
-            || (messages < ROUND_MESSAGES_MAX.min(store.bound.weight_max / 2) && bytes < ROUND_BYTES_MAX)
+            || self.round.weight() < share
+            || (messages < ROUND_MESSAGES_MAX && bytes < ROUND_BYTES_MAX)
     }
 
     /// Appends a retained message, with a reference of its own.
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
+        store.add_reference(key);
+        self.push_in_round(key, store);
+    }
+
+    pub(crate) fn push_counts(&mut self, message: Vec<u8>, store: &mut Store) {
+        let key = store.adopt(message, EntryKind::Control);
+        self.push_in_round(key, store);
+    }
+
+    fn push_in_round(&mut self, key: u32, store: &mut Store) {
         let weight_max = store.bound.weight_max;
-        if self.round.messages == 0 && store.unit() == Unit::Bytes {
+        if self.round.messages == 0 {
             let is_overloaded =
                 self.entries.sums().weight > self.round.weight_after.max(weight_max / BACKLOG_DIVISOR);
             self.round.share =
                 if is_overloaded && !self.has_stalled(store) { weight_max / SHARE_DIVISOR } else { 0 };
         }
-        store.add_reference(key);
         self.append(key, 0, store);
         self.round.messages += 1;
         self.round.bytes += store.get(key).len();

@@ -72,6 +72,9 @@ impl Direct {
         // An offer of shared memory accompanies our READY, and must follow the dialler's.
         own.defers_ready |= stream.may_share(&shared.memory_budget);
         let mut handshake = Handshake::new(own, None);
+        if let Some(publisher) = &listener.publisher {
+            handshake.numbering = publisher.numbering;
+        }
         if let Some(tls) = &listener.tls {
             stream.secure(tls, Side::Listener, TLS_WRITE_BYTES_MAX).ok()?;
             handshake.awaited = Awaited::Tls;

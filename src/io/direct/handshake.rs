@@ -18,6 +18,8 @@ use crate::io::socket::{FULL_STATUS, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::SocketKind;
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::joining_filters;
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
 /// PLAIN requires a user name. The listener checks only the password.
@@ -77,6 +79,7 @@ pub struct PeerInfo {
     pub is_xpub: bool,
     /// Whether the peer [takes the names](Metadata::takes_names) of dropped topics.
     pub takes_names: bool,
+    pub numbering: Numbering,
 }
 
 /// One end of a handshake in progress.
@@ -92,6 +95,8 @@ pub struct Handshake {
     filters: Vec<u8>,
     /// An identity of any length, which is sent if [`Own::identity`] is `None`.
     pub name: Box<[u8]>,
+    /// Whether this end, if it is a publisher or a subscriber, numbers its records.
+    pub(super) numbering: Numbering,
     /// What this end [states](Metadata::shared_bytes) about shared memory.
     pub(super) shared_bytes: Option<u64>,
     /// What the peer has stated, once the handshake is complete.
@@ -108,6 +113,7 @@ impl Handshake {
             greeting,
             filters: Vec::new(),
             name: Box::default(),
+            numbering: Numbering::Off,
             shared_bytes: None,
             peer_shared_bytes: None,
         }
@@ -232,6 +238,12 @@ impl Handshake {
             self.shared_bytes = peer.shared_bytes.and(self.shared_bytes);
             Command::Ready(self.metadata()).emit(out);
         }
+        // A subscriber that is always numbered has stored these first. Any other must spare a plain PUB socket them.
+        if !self.own.listens && self.numbering == Numbering::ByAgreement && peer.numbering != Numbering::Off {
+            for (prefix, is_wanted) in joining_filters() {
+                zmtp::put_filter(out, self.greeting, &prefix, is_wanted);
+            }
+        }
         let mut filters = &self.filters[..];
         while let Some(([is_wanted, prefix @ ..], rest)) = zmtp::next_frame(filters) {
             zmtp::put_filter(out, self.greeting, prefix, *is_wanted == 1);
@@ -239,7 +251,13 @@ impl Handshake {
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
         let is_xpub = peer.socket_type == b"XPUB";
-        PeerInfo { greeting: self.greeting, identity, is_xpub, takes_names: peer.takes_names }
+        PeerInfo {
+            greeting: self.greeting,
+            identity,
+            is_xpub,
+            takes_names: peer.takes_names,
+            numbering: peer.numbering,
+        }
     }
 
     fn metadata(&self) -> Metadata<'_> {
@@ -248,6 +266,7 @@ impl Handshake {
         Metadata {
             shared_bytes: self.shared_bytes,
             takes_names,
+            numbering: self.numbering,
             ..Metadata::of(self.own.socket_type, identity)
         }
     }

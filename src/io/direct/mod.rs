@@ -47,13 +47,16 @@ use mio::event::Event;
 use self::input::Unread;
 use self::link::{Links, Listing, Stage};
 use self::listener::{Listener, Port};
+pub(crate) use self::publisher::Record;
 use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
 use crate::clock::{Clock, Moment, RealTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{Key, Slots};
+use crate::fanout::TopicTable;
 use crate::liveness::PEER_DEADLINE;
 use crate::task::{PendingSet, Task, Tracked};
+use crate::wire::agreement::Numbering;
 use crate::wire::zmtp;
 
 /// The size of the read buffer for a handshake, a first record or a subscriber's filters. It must hold the largest ZMTP
@@ -484,6 +487,14 @@ impl Direct {
             .all
             .get(socket.0)
             .is_some_and(|link| matches!(link.stage, Stage::Open(peer) if peer.is_xpub))
+    }
+
+    pub(super) fn peer_numbering(&self, socket: SocketId) -> Numbering {
+        self.links.all.get(socket.0).map_or(Numbering::Off, |link| link.peer_numbering)
+    }
+
+    pub(super) fn topics(&self, socket: SocketId) -> Option<&TopicTable> {
+        self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?.topics()
     }
 
     pub(super) fn has_ended(&self, socket: SocketId) -> bool {

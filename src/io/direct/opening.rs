@@ -76,40 +76,6 @@ fn open_acceptor(
     Ok((shared.acceptors.add(&mut shared.poller, listening, Owner::Sockets(key))?, bound))
 }
 
-/// Creates the publisher of a listener, or returns `None` for a ROUTER.
-fn publisher_of(kind: Listen) -> Option<Publisher> {
-    let Listen::Pub {
-        channel,
-        frames,
-        queue_bytes,
-        filters_max,
-        subscribers_max,
-        subscribers_required,
-        latest_frames,
-        retained_bytes,
-        source,
-        ..
-    } = kind
-    else {
-        return None;
-    };
-    let mut publisher = Publisher::new(channel, frames, filters_max, subscribers_max)
-        .require_subscribers(subscribers_required);
-    if let Some(bytes_max) = queue_bytes {
-        publisher = publisher.count_bytes(bytes_max);
-    }
-    if let Some(frames_max) = latest_frames {
-        publisher = publisher.keep_latest(frames_max);
-    }
-    if let Some(bytes_max) = retained_bytes {
-        publisher = publisher.retain_latest(bytes_max);
-    }
-    if let Some(source) = source {
-        publisher = publisher.numbered(source);
-    }
-    Some(publisher)
-}
-
 impl Direct {
     /// Opens a link and begins to connect it. A [`SocketEvent`] reports the result.
     pub(in crate::io) fn dial(
@@ -122,7 +88,7 @@ impl Direct {
         let socket_type = match kind {
             Dial::Dealer => SocketType::Dealer,
             Dial::Router => SocketType::Router,
-            Dial::Sub(_) => SocketType::Sub,
+            Dial::Sub { .. } => SocketType::Sub,
         };
         let own = Own {
             socket_type,
@@ -138,7 +104,10 @@ impl Direct {
             Some(address) => Stream::to_port(address, &shared.network)?,
             None => Stream::to_path(endpoint).ok(),
         };
-        let handshake = Handshake::new(own, secret);
+        let mut handshake = Handshake::new(own, secret);
+        if let Dial::Sub { numbering, .. } = kind {
+            handshake.numbering = numbering;
+        }
         let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
         link.owner = Some(owner);
         if let Some(mut stream) = stream {
@@ -169,7 +138,7 @@ impl Direct {
         // A full publisher answers the dialler's READY with a refusal, in place of its own READY.
         let defers_ready = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
         let identity = if let Listen::Router { identity } = kind { Some(identity) } else { None };
-        let publisher = publisher_of(kind);
+        let publisher = Publisher::of(kind);
         let socket_type = if publisher.is_some() { SocketType::Pub } else { SocketType::Router };
         let own =
             Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, defers_ready };
@@ -308,6 +277,7 @@ impl Direct {
                 stream.limit_unacknowledged(None);
             }
             link.stage = Stage::Open(peer_info);
+            link.peer_numbering = peer_info.numbering;
             self.events.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
                 self.links.schedule(index);
@@ -319,7 +289,7 @@ impl Direct {
             return;
         };
         link.stage = Stage::Subscribed;
-        link.subscriber = Some(publisher.add(index, peer_info.takes_names, self.moment.watched));
+        link.subscriber = Some(publisher.add(index, peer_info, self.moment.watched));
         self.release_pending_slot(shared, index);
         self.schedule(listener);
     }

@@ -10,19 +10,23 @@
 //!                                            └─ full ──> dropped
 //! ```
 //!
-//! A *message* is a ZeroMQ message, whose payload this module never parses. It carries one of the host's records, or an
-//! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none. [`Queue`] decides what
+//! Each subscriber has agreed on a [`Format`] in its handshake. Classic ones get plain records, and the others envelopes, so there is
+//! a staging buffer for each of these two *forms*.
+//!
+//! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several. A *control message*, such as a beacon, carries none. [`Queue`] decides what
 //! a slow subscriber loses.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
 //! | module | job |
 //! |---|---|
+//! | `publishing` | numbers, retains and stages each record |
 //! | `staging` | holds the encoded messages until all subscribers are served |
 //! | `sending` | writes, queues or drops the staged messages |
 //! | `subscriptions` | applies the changes of filters, and counts the subscribers |
 //! | `departures` | cleans up after subscribers whose link has ended |
 //! | `losses` | follows up what a queue drops, and cuts queues beyond their total |
+//! | `counts` | sends an agreed subscriber the counts that reveal its losses |
 //! | `backpressure` | lets `try_publish` refuse a message instead of dropping it |
 //! | `quorum` | lets `try_publish` refuse a message that too few subscribers want |
 //! | `retained` | keeps the newest message of each topic |
@@ -35,10 +39,12 @@
 
 mod backpressure;
 mod closing;
+mod counts;
 mod departures;
 mod losses;
 mod markers;
 mod owed;
+mod publishing;
 mod quorum;
 mod replay;
 mod retained;
@@ -53,49 +59,53 @@ use std::ops::Range;
 
 use slab::Slab;
 
+use self::counts::Announcement;
 use self::markers::Markers;
 use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
 use self::retained::Retained;
-use self::staging::{StagedMessage, Staging};
+pub(crate) use self::staging::Record;
+use self::staging::{Form, STAGING_BYTES_MAX, Staging};
 use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
+use super::handshake::PeerInfo;
 use super::link::Links;
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
-use crate::fanout::{Bound, Contents, Names, Queue, Store, TopicTexts, Total, Unit};
-use crate::io::error::SendRefused;
-use crate::io::socket::SubscriberCounts;
+use crate::fanout::{Queue, Recount, Store, TopicTable, Total, weigh};
+use crate::io::socket::{Listen, SubscriberCounts};
 use crate::io::stream::Stream;
 use crate::logs::Hint;
 use crate::name::ChannelName;
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::Source;
-use crate::wire::zmtp;
+use crate::wire::agreement::{Format, Numbering};
 
-/// A staging buffer of this size is emptied without waiting for a flush. With less, a burst would take more system
-/// calls. With more, its first messages would wait longer, and one step of a strict budget could not write it.
-const STAGING_BYTES_MAX: usize = 64 << 10;
+/// A staging buffer with this many messages is emptied without waiting for a flush. With more, one step would queue more for each
+/// subscriber.
+const STAGING_MESSAGES_MAX: usize = 1_000;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
 struct Recipient {
     /// `None` once the subscriber has departed, while its filters are being removed.
     link: Option<u32>,
+    format: Format,
     /// Each filter with its [serial](Publisher::serial). Filters are not reference-counted, because libzmq's SUB sends
     /// every subscription to a prefix, but only the last cancellation.
     filters: BTreeMap<Prefix, u64>,
+    /// The serial of the newest filter or marker. The subscriber knows each topic that it wants and that has had a message since.
+    knows_since: u64,
     /// Whether the last filter command has added a new filter.
     is_adding_filters: bool,
-    /// The subscriber's messages in the staging buffer, as ranges of their indexes. Each range is one slice of a write.
+    /// The subscriber's messages in its staging buffer, as ranges of their indexes. Each range is one slice of a write.
     staged: Vec<Range<u32>>,
     queue: Queue,
     replay: Replay,
     markers: Markers,
-    /// Set if the channel is numbered, and the subscriber takes the names of dropped topics.
-    names: Option<Names>,
+    recount: Recount,
+    announcement: Announcement,
     /// Whether the subscriber is an engine on the direct transport. Only those offer to take names.
     is_direct: bool,
-    /// Whether the notice that the publisher has stopped waits for the owed topics.
+    /// Whether the notice that the publisher has stopped waits for owed topics or counts.
     is_stop_owed: bool,
     /// Under `keep_latest`, how many bytes the kernel may hold unsent. It is 0 until a limit is set.
     unsent_max: u32,
@@ -114,9 +124,15 @@ impl Recipient {
         all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
     }
 
+    /// Returns the index of its staging buffer.
+    #[inline]
+    fn form(&self) -> usize {
+        Form::of(self.format) as usize
+    }
+
     /// Returns whether the queue may lack room for the staged messages.
-    fn would_overflow(&self, staging: &Staging, store: &Store) -> bool {
-        let staged = self.staged.iter().map(|range| staging.weight_of(range, store.unit())).sum();
+    fn would_overflow(&self, stagings: &[Staging; 2], store: &Store) -> bool {
+        let staged = self.staged.iter().map(|range| stagings[self.form()].weight_of(range)).sum();
         self.queue.would_overflow(staged, store)
     }
 
@@ -125,29 +141,32 @@ impl Recipient {
     }
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(super) struct Publisher {
+pub(in crate::io) struct Publisher {
     channel: ChannelName,
     overflow_hint: Hint,
     ring_hint: Hint,
     subscribers: Slab<Recipient>,
     filters: Filters,
-    staging: Staging,
+    /// How many subscribers of each form are connected.
+    connected: [usize; 2],
+    stagings: [Staging; 2],
+    /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
+    /// has departed or was served out of turn.
+    unserved: VecDeque<u32>,
     store: Store,
     total: Total,
     /// The slot of the subscriber whose queue is being cut.
     cut_slot: Option<u32>,
-    texts: TopicTexts,
+    pub(super) numbering: Numbering,
+    /// It stays empty if the publisher is classic.
+    topics: TopicTable,
     retained: Option<Retained>,
-    /// The channel and the run that markers and the stop notice name. Only a numbered publisher has one.
-    source: Option<Source>,
-    /// A logical clock. Each new filter and each retained message takes the next value, so a replay can tell which of
-    /// them came first.
+    /// A logical clock. Each new filter and each message of the host takes the next value, which tells their order.
     serial: u64,
     /// The slots of the subscribers whose replay can take a step or whose marker is due, the longest wait first. An
     /// entry is stale if its subscriber has departed.
     replays: VecDeque<u32>,
-    /// The staging buffer is full at this many messages, or bytes. A host that sees an empty queue is promised room for
+    /// A staging buffer is full at this many messages, or bytes. A host that sees an empty queue is promised room for
     /// a burst of half its bound, so what is staged by then must fit into the other half.
     staged_messages_max: usize,
     staged_bytes_max: usize,
@@ -173,69 +192,61 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Each queue takes `queue_max` messages, which is twice the host's `queue_records_max`.
-    pub(super) fn new(
-        channel: ChannelName,
-        queue_max: u32,
-        filters_max: u32,
-        subscribers_max: Option<u32>,
-    ) -> Self {
-        Self {
+    /// Creates the publisher of a listener, or returns `None` for a ROUTER.
+    pub(super) fn of(kind: Listen) -> Option<Self> {
+        let Listen::Pub {
+            channel,
+            bound,
+            filters_max,
+            subscribers_max,
+            subscribers_required,
+            keeps_latest,
+            retained_bytes,
+            numbering,
+            source,
+            ..
+        } = kind
+        else {
+            return None;
+        };
+        // The overhead of the staged messages may take a quarter of the bound, and so may their bytes.
+        let quarter = bound.weight_max() / 4;
+        Some(Self {
             channel,
             overflow_hint: Hint::default(),
             ring_hint: Hint::default(),
             subscribers: Slab::new(),
             filters: Filters::default(),
-            staging: Staging::default(),
-            store: Store::new(Bound::messages(queue_max)),
+            connected: [0; 2],
+            stagings: Default::default(),
+            unserved: VecDeque::new(),
+            store: Store::new(bound),
             total: Total::default(),
             cut_slot: None,
-            texts: TopicTexts::default(),
-            retained: None,
-            source: None,
+            numbering,
+            topics: TopicTable::new(source),
+            retained: retained_bytes.map(|bytes_max| Retained::new(bytes_max, source)),
             serial: 0,
             replays: VecDeque::new(),
-            staged_messages_max: queue_max as usize / 2,
-            staged_bytes_max: STAGING_BYTES_MAX,
+            staged_messages_max: STAGING_MESSAGES_MAX.min(quarter / weigh(1, 0)),
+            staged_bytes_max: STAGING_BYTES_MAX.min(quarter),
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
-            keeps_latest: false,
+            keeps_latest,
             is_closing: false,
-            quorum: Quorum::default(),
+            quorum: Quorum::of(subscribers_required),
             count: 0,
             changes: Vec::new(),
             counts_at: None,
             departed: Vec::new(),
             is_listed: false,
             dropped: 0,
-        }
+        })
     }
 
-    /// Lets a message replace a queued one of its topic, and sets the bound of the queues for that.
-    pub(super) fn keep_latest(mut self, topics_max: u32) -> Self {
-        self.store.bound = self.store.bound.for_topics(topics_max);
-        Self { keeps_latest: true, ..self }
-    }
-
-    /// Bounds the queues in bytes instead of messages.
-    pub(super) fn count_bytes(mut self, bytes_max: u64) -> Self {
-        self.store.bound = Bound::bytes(bytes_max);
-        // The overhead of the staged messages may take a quarter of the bound, and so may their bytes.
-        let quarter = self.store.bound.weight_max() / 4;
-        let staged_messages_max = self.staged_messages_max.min(quarter / Unit::Bytes.weigh(1, 0));
-        Self { staged_messages_max, staged_bytes_max: STAGING_BYTES_MAX.min(quarter), ..self }
-    }
-
-    pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
-        Self { retained: Some(Retained::new(bytes_max)), ..self }
-    }
-
-    pub(super) fn numbered(self, source: Source) -> Self {
-        Self { source: Some(source), ..self }
-    }
-
-    pub(super) fn require_subscribers(self, subscribers: u32) -> Self {
-        Self { quorum: Quorum::of(subscribers), ..self }
+    /// Returns its topics, unless it is classic.
+    pub(super) fn topics(&self) -> Option<&TopicTable> {
+        (self.numbering != Numbering::Off).then_some(&self.topics)
     }
 
     /// Returns whether a subscriber has a filter other than the beacon's. One that drains has cancelled them all.
@@ -260,19 +271,24 @@ impl Publisher {
     }
 
     /// Adds the subscriber behind a link, and returns its slot.
-    pub(super) fn add(&mut self, link: u32, takes_names: bool, now: WatchTime) -> u32 {
+    pub(super) fn add(&mut self, link: u32, peer: PeerInfo, now: WatchTime) -> u32 {
+        let format = Format::sent(self.numbering, peer.numbering);
+        self.connected[Form::of(format) as usize] += 1;
         let wait = FilterWait::new(now);
         self.counts_at.get_or_insert(wait.quiet_at);
         self.subscribers.insert(Recipient {
             link: Some(link),
+            format,
+            knows_since: 0,
             filters: BTreeMap::new(),
             is_adding_filters: false,
             staged: Vec::new(),
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
-            is_direct: takes_names,
-            names: (takes_names && self.source.is_some()).then(Names::default),
+            recount: Recount::default(),
+            announcement: Announcement::NotDue,
+            is_direct: peer.takes_names,
             is_stop_owed: false,
             unsent_max: 0,
             dropped: 0,
@@ -329,75 +345,6 @@ impl Publisher {
 
     /// Returns how many subscribers wait for a flush of the staging buffer.
     pub(super) fn unserved(&self) -> usize {
-        self.staging.unserved.len()
-    }
-
-    /// Retains a message if the publisher does that, and stages it if a subscriber wants it. Returns whether the
-    /// staging buffer is full, so that the caller must empty it. `WouldBlock` means that the retained messages have no
-    /// room.
-    #[inline]
-    pub(super) fn publish(
-        &mut self,
-        pool: &mut Pool,
-        topic: &[u8],
-        parts: &[&[u8]],
-        contents: Contents,
-    ) -> Result<bool, SendRefused> {
-        let is_control = contents.records == 0;
-        let version = match &mut self.retained {
-            Some(retained) if !is_control => {
-                self.serial += 1;
-                let version = retained.put(topic, parts, self.serial, &mut self.store, pool);
-                Some(version.ok_or(SendRefused::WouldBlock)?)
-            }
-            _ => None,
-        };
-        let index = self.staging.messages.len() as u32;
-        if self.assign_to_subscribers(topic, index) {
-            let payload: usize = parts.iter().map(|part| part.len()).sum();
-            if payload >= STAGING_BYTES_MAX {
-                let framing = (1 + parts.len()) * zmtp::header_bytes(payload);
-                self.staging.make_room_for(topic.len() + payload + framing, pool);
-            } else if index == 0 {
-                self.staging.bytes = pool.take();
-            }
-            self.staging.messages.push(StagedMessage {
-                offset: self.staging.bytes.len(),
-                contents,
-                stored: None,
-            });
-            if self.retained.is_some() {
-                self.staging.versions.push(version);
-            }
-            if is_control && topic == RESERVED_TOPIC {
-                self.staging.beacon = Some(index);
-            }
-            zmtp::put_message(&mut self.staging.bytes, topic, parts);
-        }
-        Ok(self.staging.bytes.len() >= self.staged_bytes_max
-            || self.staging.messages.len() >= self.staged_messages_max)
-    }
-
-    /// Adds `index` to the staged messages of each subscriber that wants `topic`. Returns whether there is any.
-    #[inline]
-    fn assign_to_subscribers(&mut self, topic: &[u8], index: u32) -> bool {
-        let mut is_wanted = false;
-        self.filters.find(topic, |slot| {
-            // A departed subscriber still matches until all its filters are removed.
-            let Recipient { link: Some(_), staged, .. } = &mut self.subscribers[slot as usize] else {
-                return;
-            };
-            is_wanted = true;
-            match staged.last_mut() {
-                // The range is adjacent, or includes the message already because another filter has matched too.
-                Some(range) if range.end >= index => range.end = index + 1,
-                Some(_) => staged.push(index..index + 1),
-                None => {
-                    staged.push(index..index + 1);
-                    self.staging.unserved.push_back(slot);
-                }
-            }
-        });
-        is_wanted
+        self.unserved.len()
     }
 }

@@ -2,6 +2,7 @@
 //! memory, with and without TLS.
 
 mod holding;
+mod losses;
 mod reading;
 mod writing;
 

@@ -9,45 +9,38 @@
 use super::link::{Link, Stage};
 use super::publisher::Publisher;
 use super::{Direct, key_of_listener};
+use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::fanout::Contents;
-use crate::io::error::SendRefused;
+use crate::io::error::Unpublished;
 use crate::io::shared::{Quota, Shared};
 use crate::io::socket::SocketId;
 
 impl Direct {
-    /// Stages a message, so that several share one write to each subscriber. Returns whether the staging buffer is
-    /// full, and [`Direct::empty_staging`] should follow.
+    /// Lets `stage` add messages to a publisher's staging buffers, so that several share one write to each subscriber. If a buffer is
+    /// full then, writes for one step, and moves the remainder to the subscribers' queues.
     #[inline]
     pub(in crate::io) fn publish(
         &mut self,
         shared: &mut Shared,
         socket: SocketId,
-        topic: &[u8],
-        parts: &[&[u8]],
-        contents: Contents,
-    ) -> Result<bool, SendRefused> {
+        stage: impl FnOnce(&mut Publisher, &mut Pool) -> Result<(), Unpublished>,
+    ) -> Result<(), Unpublished> {
         let key = key_of_listener(socket);
         let listener = self.listeners.get_mut(key).filter(|listener| listener.is_open());
         let publisher =
-            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
-        let is_full = publisher.publish(&mut shared.pool, topic, parts, contents)?;
-        if publisher.unserved() > 0 && !publisher.is_listed {
+            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(Unpublished::NoSocket)?;
+        stage(publisher, &mut shared.pool)?;
+        if !publisher.is_listed && publisher.unserved() > 0 {
             publisher.is_listed = true;
             self.unflushed.push(key);
         }
-        Ok(is_full)
-    }
-
-    /// Returns whether `topic` has enough subscribers, and all have room for a message that must not be dropped.
-    #[inline]
-    pub(in crate::io) fn check_room(
-        &mut self,
-        socket: SocketId,
-        topic: &[u8],
-        unstaged_bytes: Option<usize>,
-    ) -> bool {
-        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic, unstaged_bytes))
+        if publisher.is_staging_full() {
+            publisher.empty_staging(shared, &mut self.links);
+            if publisher.needs_step() {
+                self.schedule(key);
+            }
+        }
+        Ok(())
     }
 
     /// Drops the message that a publisher retains for `topic`. Returns whether there was one.
@@ -58,18 +51,6 @@ impl Direct {
         topic: &[u8],
     ) -> bool {
         self.publisher_mut(socket).is_some_and(|publisher| publisher.forget(topic, &mut shared.pool))
-    }
-
-    /// Writes a publisher's staged messages for one step, and moves the remainder to the subscribers' queues.
-    pub(in crate::io) fn empty_staging(&mut self, shared: &mut Shared, socket: SocketId) {
-        if let Some(publisher) =
-            self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
-        {
-            publisher.empty_staging(shared, &mut self.links);
-            if publisher.needs_step() {
-                self.schedule(key_of_listener(socket));
-            }
-        }
     }
 
     /// Writes a link's buffered output whatever the budget, unless the socket is full. Otherwise a probe or ACK could

@@ -49,10 +49,10 @@ impl<'k> Plan<'k> {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
             // A SUB would discard the records in its queue when a drain cancels their filter.
-            Dial::Sub(_) => zmq::XSUB,
+            Dial::Sub { .. } => zmq::XSUB,
         };
         // A subscriber sends only its filters. It has no high-water mark for sending, so that libzmq drops none of them.
-        let hwms = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
+        let hwms = if let Dial::Sub { frames, .. } = kind { Some((0, frames)) } else { None };
         Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, options }
     }
 

@@ -11,8 +11,11 @@ use std::time::Duration;
 
 use super::*;
 use crate::clock::Clock;
+use crate::fanout::Bound;
 use crate::io::Io;
 use crate::io::transport::Sockets;
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::Source;
 
 const LIMITS: Limits = Limits { hwm: 1000 };
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,14 +24,15 @@ fn publishing() -> Listen {
     Listen::Pub {
         channel: "prices".parse().unwrap(),
         frames: 1000,
-        queue_bytes: None,
+        bound: Bound::of(None),
         filters_queued: 16,
         filters_max: 16,
         subscribers_max: None,
         subscribers_required: 0,
-        latest_frames: None,
+        keeps_latest: false,
         retained_bytes: None,
-        source: None,
+        numbering: Numbering::Off,
+        source: Source { channel: 0, run: 0 },
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::feeds::{feed_of, with_feed};
+use super::feeds::{feed_of, learn_format, with_feed};
 use crate::fanout::{Feed, Review, STREAM_QUIET, sure};
 use crate::protocol::closing::last_call::{self, REVIEW_INTERVAL};
 use crate::protocol::lifecycle;
@@ -18,6 +18,7 @@ use crate::state::outcome::WaitEnd;
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, Need};
 use crate::state::topology::TopologyEnd;
+use crate::wire::agreement::Format;
 
 /// How long the filters of a busy stream stay in force. With much less, the cancel could destroy what a closed
 /// publisher's kernel still holds: up to 4 MiB, which takes half of this time at 100 Mbit/s. With more, a drain beside
@@ -182,7 +183,10 @@ fn close_unheard(core: &mut Core, index: ConnectionIx) {
     // A classic publisher counts a subscriber as soon as it has the filters, so accepted records may be on their way.
     let may_have_filters = connection.phase() != Phase::Dialling && !connection.feed_is(Feed::is_cancelled);
     let topology = connection.topology;
-    if may_have_filters && core.topologies.subscribing(topology).is_some_and(|it| !it.is_numbered()) {
+    if may_have_filters
+        && core.topologies.subscribing(topology).is_some()
+        && learn_format(core, index) == Format::Classic
+    {
         core.end_wait_in(topology, WaitEnd::Interrupted);
     }
     lifecycle::end_locally(core, index, LostReason::Closed);

@@ -13,12 +13,20 @@ use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::outcome::WaitEnd;
 use crate::state::table::Table;
+use crate::wire::agreement::Format;
 
 /// Returns the feed of a subscriber's connection, for a call without effects.
 #[inline]
 #[track_caller]
 pub(crate) fn feed_of(table: &mut Table, index: ConnectionIx) -> Option<&mut Feed<Inbound>> {
     sure(table.get_mut(index).and_then(|connection| connection.feed.as_deref_mut()))
+}
+
+/// Tells a feed what its publisher has said in the handshake, if that is complete. Returns the format that the feed expects then.
+pub(crate) fn learn_format(core: &mut Core, index: ConnectionIx) -> Format {
+    let Some((connection, socket)) = core.table.with_socket(index) else { return Format::Classic };
+    let feed = connection.feed.as_deref_mut();
+    feed.map_or(Format::Classic, |feed| feed.meet(core.io.peer_numbering(socket)))
 }
 
 /// Calls `act` with the feed of a subscriber's connection, and then applies the effects.

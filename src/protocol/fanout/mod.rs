@@ -3,7 +3,9 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `publishing` | the publisher: its calls, envelopes and beacons |
+//! | `publishing` | the publisher: its calls and beacons |
+//! | `broadcast` | its envelopes on libzmq |
+//! | `settling` | follows a change of its subscribers |
 //! | `feeds` | finds the state machine of a subscriber's connection, and applies its effects |
 //! | `subscribing` | passes each frame to it |
 //! | `standby` | decides between two connections to one publisher, and when a feed has caught up |
@@ -11,9 +13,11 @@
 //! | `draining` | begins and reviews the drains of feeds |
 //! | `unread` | excuses a publisher for the time in which its input lay unread |
 
+pub(crate) mod broadcast;
 pub(crate) mod draining;
 pub(crate) mod feeds;
 pub(crate) mod publishing;
+pub(crate) mod settling;
 pub(crate) mod standby;
 pub(crate) mod subscribing;
 pub(crate) mod undelivered;

@@ -3,26 +3,27 @@
 
 use std::sync::Arc;
 
-use super::feeds::{count_gap, with_feed};
+use super::feeds::{count_gap, learn_format, with_feed};
 use super::{draining, standby, undelivered};
 use crate::fanout::{Batch, Fault, Feed, Frame, FrameKind, Place, PublisherInfo, Settings, Step, sure};
 use crate::io::{Inbound, Received, Records};
+use crate::protocol::lifecycle;
 use crate::protocol::transfer::pressure;
-use crate::protocol::{hints, lifecycle};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
 use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
-use crate::wire::numbered::{self, Content, ENVELOPE_BYTES_MAX, STATUS_TOPIC};
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::{self, Content, ENVELOPE_BYTES_MAX};
 use crate::wire::{HostState, RejectReason};
 
 /// Returns the largest frame that a subscriber's socket accepts, or 0 for no limit. At a larger frame, libzmq ends the
 /// connection without a reason. So this is twice the host's limit on records: one that is slightly too large still
 /// reaches [`handle_frame`], which reports the reason. A full envelope of small records must fit in any case.
-pub(crate) fn frame_bytes_max(&Settings { bytes_max, channel, .. }: &Settings) -> u32 {
-    let envelope_bytes = if bytes_max > 0 && channel.is_some() { ENVELOPE_BYTES_MAX } else { 0 };
+pub(crate) fn frame_bytes_max(&Settings { bytes_max, numbering, .. }: &Settings) -> u32 {
+    let envelope_bytes = if bytes_max > 0 && numbering != Numbering::Off { ENVELOPE_BYTES_MAX } else { 0 };
     u32::try_from(bytes_max.saturating_mul(2).max(envelope_bytes)).unwrap_or(u32::MAX)
 }
 
@@ -60,7 +61,10 @@ pub(crate) fn handle_frame(
         undelivered::drop_late_frame(core, index, received);
         return None;
     }
-    let (topology, phase, check) = (connection.topology, connection.phase(), connection.check);
+    let (phase, check) = (connection.phase(), connection.check);
+    if !connection.feed_is(Feed::was_heard) {
+        learn_format(core, index);
+    }
     let Received { head: topic, parts, bytes, is_truncated } = *received;
     let frame = Frame { topic, first_part: parts.get(0), parts: parts.len(), bytes, is_truncated };
     let kind = with_feed(core, index, |feed, cx| feed.on_frame(cx, frame))?
@@ -80,12 +84,7 @@ pub(crate) fn handle_frame(
     match kind {
         FrameKind::Envelope(content) => handle_envelope(core, index, topic, content).map(Published::Envelope),
         FrameKind::Beacon => None,
-        FrameKind::Record => {
-            if topic == STATUS_TOPIC {
-                hints::note_numbered_publisher(core, topology);
-            }
-            Some(Published::Record)
-        }
+        FrameKind::Record => Some(Published::Record),
     }
 }
 
@@ -95,6 +94,7 @@ fn refuse(core: &mut Core, index: ConnectionIx, fault: Fault) {
     let failure = match fault {
         Fault::Malformed => Failure::Protocol,
         Fault::NotNumbered => Failure::NotNumbered,
+        Fault::Numbered => Failure::Numbered,
         Fault::OtherChannel => Failure::Unexpected(RejectReason::ChannelMismatch),
     };
     // Before the publisher is ready, the wrong channel or kind of channel is a mistake of configuration.
@@ -106,11 +106,9 @@ fn refuse(core: &mut Core, index: ConnectionIx, fault: Fault) {
 #[cold]
 fn make_ready(core: &mut Core, index: ConnectionIx) {
     lifecycle::publisher_ready(core, index);
-    let Some((connection, socket)) = sure(core.table.with_socket(index)) else { return };
-    if connection.run().is_some() {
-        let is_proxy = core.io.has_xpub_peer(socket);
-        with_feed(core, index, |feed, cx| feed.begin_catch_up(cx, is_proxy));
-    }
+    let Some((_, socket)) = sure(core.table.with_socket(index)) else { return };
+    let is_proxy = core.io.has_xpub_peer(socket);
+    with_feed(core, index, |feed, cx| feed.begin_catch_up(cx, is_proxy));
 }
 
 /// Passes a valid envelope of the topic `name` to the feed. Returns its records, unless they are duplicates or a standby's.
@@ -215,13 +213,14 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
     count_skipped(core, topology, skipped);
 }
 
-/// Counts records that the host has replaced in a queue of its own, and reports them as a gap on a numbered channel.
+/// Counts records that the host has replaced in a queue of its own, and reports them as a gap if their connection is numbered.
 pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[u8], records: u64) {
     let Some(topology) = core.topologies.subscriber(&publisher.channel).filter(|_| records > 0) else {
         return;
     };
     count_skipped(core, topology, records);
-    let is_gap = sure(core.topologies.subscribing(topology)).is_some_and(|it| it.reports_gaps_of(topic));
+    let is_gap = publisher.reports_gaps()
+        && sure(core.topologies.subscribing(topology)).is_some_and(|it| it.filters().fit(topic));
     if is_gap && core.host.state != HostState::Stopped {
         let event = count_gap(core, topology, Arc::new(publisher.clone()), (topic.into(), records));
         core.emit(event);

@@ -1,9 +1,9 @@
-//! Accounts for the records that an ended connection to a publisher leaves behind: those that were read, and on a numbered channel also
+//! Accounts for the records that an ended connection to a publisher leaves behind: those that were read, and unless it is classic also
 //! those in its socket. Their gaps come before `PublisherLost`.
 
 use std::collections::BTreeMap;
 
-use super::feeds::{feed_of, with_feed};
+use super::feeds::with_feed;
 use super::standby::orphaned_run;
 use super::subscribing::handle_envelope;
 use crate::fanout::{Batch, Feed, Record, sure};
@@ -57,7 +57,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let (account, topology) = (connection.account, connection.topology);
     // A publisher that was ready can only be lost.
     let End::Lost(reason) = how else { return core.end_wait_in(topology, WaitEnd::Interrupted) };
-    // A classic channel reports no gaps, so its socket is not worth reading.
+    // A classic connection reports no gaps, so its socket is not worth reading.
     let socket = feed.run().and(core.table.socket(connection.socket)).map(|entry| entry.id);
     let stream = feed.position(core.rotation.has_held(account));
     core.end_wait_in(topology, WaitEnd::Publisher { reason, stream });
@@ -67,7 +67,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     while let Some(record) = with_feed(core, index, Feed::take_latest).flatten() {
         drop_rest(core, index, &record, 1);
     }
-    if let Some(source) = sure(feed_of(&mut core.table, index).and_then(|feed| feed.replace_source(None))) {
+    if let Some(source) = sure(with_feed(core, index, Feed::end).flatten()) {
         core.count_lost(index, reason);
         core.emit_end(index, HostEvent::PublisherLost { source, reason });
     }

@@ -321,7 +321,10 @@ fn dial_socket(
     let socket = core.table.next_socket();
     let registered = core.topologies.get(topology);
     let (kind, traffic) = match (&registered.end, lane) {
-        (TopologyEnd::Subscriber(state), _) => (Dial::Sub(state.settings().frames_max), Traffic::Published),
+        (TopologyEnd::Subscriber(state), _) => {
+            let settings = state.settings();
+            (Dial::Sub { frames: settings.frames_max, numbering: settings.numbering }, Traffic::Published)
+        }
         (TopologyEnd::Mesh(_), Lane::Application) => (Dial::Router, Traffic::Application),
         (TopologyEnd::Mesh(_), Lane::Completion) => (Dial::Router, Traffic::Completion),
         _ => (Dial::Dealer, Traffic::Application),

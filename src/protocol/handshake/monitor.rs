@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::{authentication, dialling};
 use crate::io::{Handshake, SocketEvent};
 use crate::logs::{About, Level, anonymous};
-use crate::protocol::fanout::publishing;
+use crate::protocol::fanout::{publishing, settling};
 use crate::protocol::lifecycle;
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
@@ -198,7 +198,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
                 );
             }
         }
-        SocketEvent::Subscribers(count) => publishing::note_subscriber_count(core, socket, count),
+        SocketEvent::Subscribers(count) => settling::note_subscriber_count(core, socket, count),
         SocketEvent::Writable => publishing::note_room(core, socket),
         SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
         SocketEvent::HandshakeFailed(how) => count_failed_handshake(core, socket, how),

@@ -16,6 +16,7 @@ use super::records;
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
+use crate::protocol::fanout::feeds;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::unread::LateRead;
 use crate::protocol::{flushing, session};
@@ -24,6 +25,7 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::FIRST_OWNER;
+use crate::wire::agreement::Format;
 use crate::wire::batch;
 use crate::wire::numbered::RECORDS_AT;
 
@@ -148,9 +150,8 @@ fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, rec
 
 /// Returns the size of the first record of a publisher's frame. Each further record is charged when it is delivered.
 fn first_record_bytes(core: &mut Core, index: ConnectionIx, frame: &Inbound) -> usize {
-    let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
     if !frame.is_opened()
-        && state.is_some_and(|state| state.is_numbered())
+        && feeds::learn_format(core, index) != Format::Classic
         && let Some(first) = frame.content().parts.get(0).and_then(|part| batch::cut(part, RECORDS_AT))
     {
         return Received::batched(first).bytes;

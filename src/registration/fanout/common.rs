@@ -1,71 +1,87 @@
 //! The settings that publishers and subscribers share, and the bounds of their queues that follow from those.
 
-use crate::config::{MESSAGE_BYTES_MIN, Transport, bound};
+use crate::config::{Transport, bound};
 use crate::error::RegisterError;
+use crate::fanout::{Bound, LATEST_BYTES_DEFAULT, LATEST_MESSAGES_MAX, LatestBound};
 use crate::registration::client_server;
-use crate::state::Core;
-use crate::wire::numbered::{ENVELOPE_BYTES_MAX, TOPICS_MAX};
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::ENVELOPE_BYTES_MAX;
+
+/// The default length of a queue of libzmq.
+const RECORDS_DEFAULT: u32 = 1_000;
+/// The least bound on the direct transport. With less, a staging buffer would hold hardly any messages.
+const QUEUE_BYTES_MIN: u64 = 16 << 10;
 
 /// The settings that a publisher and a subscriber have in common.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Common {
     pub(super) records_max: Option<u32>,
     pub(super) bytes_max: Option<u64>,
-    pub(super) record_bytes_max: u32,
-    pub(super) is_numbered: bool,
+    pub(super) message_bytes_max: u32,
+    pub(super) numbering: Numbering,
     pub(super) keeps_latest: bool,
 }
 
 impl Common {
-    /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.
-    pub(super) fn frames(self, core: &Core, slots: u32) -> Result<u32, RegisterError> {
-        client_server::check_limit(self.record_bytes_max)?;
-        let records = self.records_max.unwrap_or(core.config.published_records());
-        bound("queue_records_max", records.into(), 2..=1_000_000)?;
-        self.within_bytes(records * slots)
-    }
+    pub(super) const DEFAULT: Self = Self {
+        records_max: None,
+        bytes_max: None,
+        message_bytes_max: 0,
+        numbering: Numbering::ByAgreement,
+        keeps_latest: false,
+    };
 
-    /// Returns the bound in frames of a publisher's queues. If they count bytes, it bounds only the
-    /// staging buffer, so the size of the largest record must not lower it.
-    pub(super) fn publisher_frames(self, core: &Core) -> Result<u32, RegisterError> {
-        // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
-        let frames = self.frames(core, 2)?;
-        if self.counted_bytes(core).is_none() {
-            return Ok(frames);
+    /// Checks the settings, and returns them as they apply to a transport.
+    pub(super) fn on(self, transport: Transport) -> Result<Self, RegisterError> {
+        client_server::check_limit(self.message_bytes_max)?;
+        if transport == Transport::Direct {
+            if self.records_max.is_some() {
+                return Err(RegisterError::QueueRecordsNeedsLibzmq);
+            }
+            bound("queue_bytes_max", self.bytes_max.unwrap_or(u64::MAX), QUEUE_BYTES_MIN..=u64::MAX)?;
+            return Ok(self);
         }
-        Self { bytes_max: None, ..self }.frames(core, 2)
+        bound("queue_records_max", self.records_max.unwrap_or(RECORDS_DEFAULT).into(), 2..=1_000_000)?;
+        if let Some(bytes) = self.bytes_max {
+            if self.message_bytes_max == 0 {
+                return Err(RegisterError::QueueBytesNeedsMessageBytes);
+            }
+            bound("queue_bytes_max", bytes, 4 * self.frame_bytes()..=u64::MAX)?;
+        }
+        // libzmq cannot agree, because it shows neither a handshake nor a single subscriber.
+        Ok(if self.is_numbered() { self } else { Self { numbering: Numbering::Off, ..self } })
     }
 
-    /// Returns the length of a queue that keeps the latest, if this one does. Unless the host bounds it, all topics fit.
-    pub(super) fn latest_frames(self, core: &Core, frames: u32) -> Result<Option<u32>, RegisterError> {
-        let is_bounded = self.has_bound_in_records(core);
-        let frames = if is_bounded { frames } else { self.within_bytes(TOPICS_MAX as u32 + frames)? };
-        Ok(self.keeps_latest.then_some(frames))
+    pub(super) fn is_numbered(self) -> bool {
+        self.numbering == Numbering::Always
     }
 
-    /// Returns the bound of a publisher's queues if they count bytes. They do unless the host has bounded their records.
-    /// libzmq cannot count bytes, and under `keep_latest` each topic needs its place.
-    pub(super) fn counted_bytes(self, core: &Core) -> Option<u64> {
-        let counts_records = self.has_bound_in_records(core)
-            || self.keeps_latest
-            || core.config.transport != Transport::Direct;
-        (!counts_records).then(|| self.bytes_max.unwrap_or(core.config.publisher_queue_bytes))
+    /// Returns the size of the largest frame of records.
+    fn frame_bytes(self) -> u64 {
+        u64::from(self.message_bytes_max).max(if self.is_numbered() { ENVELOPE_BYTES_MAX as u64 } else { 1 })
     }
 
-    fn has_bound_in_records(self, core: &Core) -> bool {
-        self.records_max.is_some() || core.config.published_records_max.is_some()
+    /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.
+    pub(super) fn frames(self, slots: u32) -> u32 {
+        self.within_bytes(self.records_max.unwrap_or(RECORDS_DEFAULT) * slots)
     }
 
-    fn within_bytes(self, frames: u32) -> Result<u32, RegisterError> {
-        let Some(bytes) = self.bytes_max else { return Ok(frames) };
-        bound("record_bytes_max", self.record_bytes_max.into(), MESSAGE_BYTES_MIN.into()..=u32::MAX.into())?;
-        let frame = u64::from(self.record_bytes_max).max(if self.is_numbered {
-            ENVELOPE_BYTES_MAX as u64
-        } else {
-            0
-        });
-        bound("queue_bytes_max", bytes, 4 * frame..=u64::MAX)?;
-        Ok((bytes / frame).min(frames.into()) as u32)
+    fn within_bytes(self, frames: u32) -> u32 {
+        self.bytes_max.map_or(frames, |bytes| (bytes / self.frame_bytes()).min(frames.into()) as u32)
+    }
+
+    /// Returns the bound of a publisher's queues on the direct transport.
+    pub(super) fn publisher_bound(self) -> Bound {
+        if self.keeps_latest { Bound::for_latest(self.bytes_max) } else { Bound::of(self.bytes_max) }
+    }
+
+    /// Returns the bound of a subscriber's queue under `keep_latest`. That queue is the engine's own, so it counts real bytes on
+    /// both transports.
+    pub(super) fn latest_bound(self) -> Option<LatestBound> {
+        self.keeps_latest.then(|| LatestBound {
+            topics_max: self.records_max.unwrap_or(LATEST_MESSAGES_MAX),
+            weight_max: self.bytes_max.unwrap_or(LATEST_BYTES_DEFAULT).try_into().unwrap_or(usize::MAX),
+        })
     }
 }
 
@@ -73,39 +89,28 @@ impl Common {
 macro_rules! common_settings {
     ($($end:ident)+) => {$(
         impl $end {
-            /// Gives each record a sequence number within its topic, so that subscribers notice losses. Both ends must
-            /// choose this. A subscriber then gets [`Event::Gap`](crate::Event::Gap) for what it misses, and no record
-            /// twice or from another channel. Records of one topic that follow each other through one
-            /// [`Outbox`](crate::Outbox) share a frame of up to 32 KiB, which counts as one record in a queue.
+            /// Numbers the records even where the two ends cannot agree on that by themselves: on libzmq, behind a ZeroMQ proxy, and
+            /// with a peer that does not know the agreement. Two ends on the direct transport need no setting for
+            /// [gaps and sequence numbers](crate::manual::fanout#gaps).
             ///
-            /// When the subscriber's host ends a connection, the records that had arrived but were not delivered are
-            /// reported as gaps at once, up to 4,096 frames.
+            /// A numbered publisher sends envelopes to every subscriber, so a plain SUB socket cannot read it. It refuses a topic of more
+            /// than [`TOPIC_BYTES_MAX`](crate::TOPIC_BYTES_MAX) bytes, and any beyond [`TOPICS_MAX`](crate::TOPICS_MAX). Each topic adds
+            /// 8 bytes to every beacon (its heartbeat).
             ///
-            /// Removing a filter and adding it again makes a topic's sequence numbers jump, although nothing that you
-            /// wanted was lost. So for each removal, the subscriber ignores one jump in each topic that no other filter
-            /// matches. It reports every jump again after the first record or beacon (the publisher's heartbeat) that the
-            /// publisher sends with the filter back. If the publisher uses libzmq or is behind a proxy, that can take until the
-            /// second beacon.
-            ///
-            /// Every record is delivered or reported, even across a reconnect, except these:
-            ///
-            /// * Records from before the publisher had all filters, or published while their filter was removed.
-            /// * The first records of a topic, until a later one arrives. They are never reported if their filter
-            ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
-            ///   is older than the connection. But [all that a full queue
-            ///   drops](crate::manual::fanout#gaps) is reported, if both ends have the direct transport.
-            /// * Records still in flight when the subscriber disconnects for good, and those published after its drain has
-            ///   found the end of the stream.
-            /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
-            ///   that stops while the subscriber's queue is full. Its `LostReason` is then not `Orderly`.
-            ///
-            /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one *run* (its lifetime), and each
-            /// topic adds 8 bytes to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's
-            /// topics. For a topic that it has received or missed, it also keeps the name and some 50 bytes more. It remembers
-            /// this for up to 64 disconnected runs, after which a new run displaces the oldest.
+            /// A numbered subscriber fails with [`Failure::NotNumbered`](crate::Failure::NotNumbered) at a publisher that sends it no
+            /// numbers. After a reconnect, it gets only the [retained](Publisher::retain_latest) records that it lacks.
             #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {
-                self.common.is_numbered = true;
+                self.common.numbering = Numbering::Always;
+                self
+            }
+
+            /// Turns the agreement on numbering off, so that every connection of this end has the format of plain PUB and SUB sockets.
+            /// Lost records then go unnoticed, and a subscriber takes the records of any channel. It saves the memory for each topic.
+            ///
+            /// This and [`numbered`](Self::numbered) replace each other.
+            pub fn classic(mut self) -> Self {
+                self.common.numbering = Numbering::Off;
                 self
             }
 
@@ -126,9 +131,8 @@ macro_rules! common_settings {
             /// [`Counters::published_replaced`](crate::Counters::published_replaced), which is part of
             /// `published_dropped`. libzmq's queues keep every record.
             ///
-            /// [`TOPICS_MAX`](crate::TOPICS_MAX) topics can wait, unless you bound the queue with
-            /// [`queue_records_max`](Self::queue_records_max), [`queue_bytes_max`](Self::queue_bytes_max) or
-            /// [`published_records_max`](crate::EngineBuilder::published_records_max). With more topics, a
+            /// [`TOPICS_MAX`](crate::TOPICS_MAX) topics can wait, with up to 1 GiB, unless you set
+            /// [`queue_bytes_max`](Self::queue_bytes_max). With more topics, a
             /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
             /// behind.
             ///
@@ -159,39 +163,29 @@ macro_rules! common_settings {
                 self
             }
 
-            /// Sets the length of this end's queue for each connection, in place of
-            /// [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max). 2 to 1,000,000.
-            /// It also replaces the bound in bytes that a publisher has on the direct transport.
+            /// Sets the length of this end's queue for each connection on libzmq. Default 1,000; 2 to 1,000,000. A publisher holds up
+            /// to twice this number, so that a burst of this size always fits.
             ///
-            /// A publisher holds up to twice this number, so that a burst of this size always fits. On the direct
-            /// transport, a subscriber has a queue only with [`keep_latest`](Self::keep_latest).
+            /// The direct transport refuses this setting, because its queues count [bytes](Self::queue_bytes_max).
+            #[doc(alias("hwm", "high-water mark", "ZMQ_SNDHWM", "ZMQ_RCVHWM"))]
             pub fn queue_records_max(mut self, records: u32) -> Self {
                 self.common.records_max = Some(records);
                 self
             }
 
-            /// Bounds this end's queue for each connection to `bytes`, not counting the kernel's buffers.
-            /// `record_bytes_max` is the size of the largest record with its topic, and must be at least 4,096. `bytes`
-            /// must have room for four such records, and on a numbered channel be at least 128 KiB. A publisher refuses a
-            /// larger record, and a subscriber loses a publisher that sends one.
+            /// Bounds this end's queue for each connection to `bytes`, not counting the kernel's buffers. At least 16 KiB.
             ///
-            /// **A publisher on the direct transport counts real bytes,** and `bytes`
-            /// replaces its 64 MiB. Each record, or batch of a numbered channel, counts as its size plus about 300 bytes.
-            /// The queue takes a record of any size while it holds less than `bytes`, so the last one can exceed the bound.
-            /// Once it has had to drop a record, it drops all records until it is half empty, so that no size is starved.
-            /// The record that is being written counts as at most half of `bytes`. The engine also needs two buffers of
-            /// a record's size to publish it, and records of varying size can take up to twice their size in memory.
-            /// Heartbeats pass a full queue until they take a quarter of `bytes`. On a numbered channel, each has 8 bytes for
-            /// every topic.
-            /// Beyond twice `bytes` in all queues, a subscriber that is far behind can [lose its backlog](crate::manual::fanout#queues).
+            /// **On the direct transport,** a publisher's default is 64 MiB, and a subscriber has a queue only with
+            /// [`keep_latest`](Self::keep_latest). Each record counts as its size plus about 300 bytes, which records of one topic share
+            /// if they are published in a row. The queue takes a record of any size while it holds less than `bytes`, so the last one
+            /// can exceed the bound. Once it has had to drop a record, it drops all records until it is half empty, so that no size is
+            /// starved. [The contract](crate::manual::contract#a-publishers-queues) has the memory that this takes.
             ///
-            /// **Any other queue counts every record as `record_bytes_max`,** however small it is, and on a numbered channel
-            /// as at least 32 KiB. So 16 MiB hold at most 512 numbered records or batches, and only a burst of half as
-            /// many is sure to fit. This applies to a subscriber's queue, on libzmq, and with [`keep_latest`](Self::keep_latest) or
-            /// [`queue_records_max`](Self::queue_records_max), whose bound then holds too.
-            /// On the direct transport, a subscriber has a queue only with `keep_latest`.
-            pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {
-                (self.common.bytes_max, self.common.record_bytes_max) = (Some(bytes), record_bytes_max);
+            /// **libzmq counts records,** so there this setting needs [`message_bytes_max`](Self::message_bytes_max). Every record
+            /// counts as that, however small it is, and on a numbered channel as at least 32 KiB. `bytes` must have room for four
+            /// such records, and [`queue_records_max`](Self::queue_records_max) holds too.
+            pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
+                self.common.bytes_max = Some(bytes);
                 self
             }
         }

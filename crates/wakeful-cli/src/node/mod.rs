@@ -43,11 +43,7 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     }
     .install();
     let files = Files::of(&role)?;
-    let mut builder = role.common().connection.builder()?;
-    if let Role::Publisher(flags) = &role {
-        builder = flags.queue.bound_engine(builder);
-    }
-    let mut engine = builder.build()?;
+    let mut engine = role.common().connection.builder()?.build()?;
     if bridge.as_ref().is_some_and(|bridge| bridge.awaits_peer) {
         engine.prepare()?;
     }

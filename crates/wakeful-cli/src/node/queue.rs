@@ -3,8 +3,7 @@
 use std::error::Error;
 
 use clap::Args;
-use wakeful::internal::with_publisher_queue_bytes;
-use wakeful::{Engine, EngineBuilder, Publisher, Transport};
+use wakeful::{Engine, Publisher, Transport};
 
 use crate::errors::usage;
 use crate::node::flags::PublisherFlags;
@@ -29,10 +28,6 @@ impl QueueFlags {
         self.queue_bytes.is_some() || self.queue_records.is_some()
     }
 
-    pub fn bound_engine(&self, builder: EngineBuilder) -> EngineBuilder {
-        self.queue_bytes.into_iter().fold(builder, with_publisher_queue_bytes)
-    }
-
     pub fn bound(
         &self,
         publisher: Publisher,
@@ -50,6 +45,7 @@ impl QueueFlags {
             None if engine.transport() == Transport::Direct => self.queue_records,
             None => self.queue_records.or(self.default_records),
         };
+        let publisher = self.queue_bytes.into_iter().fold(publisher, Publisher::queue_bytes_max);
         Ok(records.into_iter().fold(publisher, Publisher::queue_records_max))
     }
 }

@@ -2,27 +2,33 @@
 //!
 //! 1. Its queue, and the rest of the replays for its filters. The replays are queued at once, because only queued
 //!    records are counted as dropped if the deadline cuts the connection.
-//! 2. On a numbered channel, the record counts of all topics. They go early, so that the subscriber learns of its gaps
+//! 2. If the publisher is always numbered, the counts of all topics. They go early, so that the subscriber learns of its gaps
 //!    even if the time runs out.
 //! 3. The retained topics that its queue has dropped (`owed.rs`), a few whenever the queue is empty. Their drops are
 //!    counted already, so they need no long step that queues them all.
-//! 4. On a numbered channel, the stop notice. It must be last, because a subscriber reads nothing after it.
+//! 4. On an agreed connection, the counts that it lacks, in the same way.
+//! 5. Unless the connection is classic, the stop notice. It must be last, because a subscriber reads nothing after it.
 //!
 //! `protocol/fanout/publishing.rs` publishes the counts and the stop notice right after [`Publisher::allow_last`].
 
 use super::{Publisher, Recipient};
-use crate::fanout::Pace;
+use crate::fanout::{Bound, Pace};
 use crate::io::backlog::Backlog;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::io::stream::Stream;
-use crate::wire::numbered::Source;
+
+impl Recipient {
+    pub(super) fn is_owed_anything(&self) -> bool {
+        !self.replay.owed.is_empty() || self.recount.is_owed()
+    }
+}
 
 impl Publisher {
     /// Begins the close. The host can publish no more, so the queues need no bound, and drop nothing from now on.
     pub(in crate::io::direct) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
         self.is_closing = true;
-        self.store.bound = self.store.bound.lifted();
+        self.store.bound = Bound::LIFTED;
         self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.stop_dropping());
         self.store.free_abandoned(usize::MAX, &mut shared.pool);
         self.finish_replays(shared, links);
@@ -45,10 +51,10 @@ impl Publisher {
         self.subscribers.iter().map(|(_, subscriber)| of_subscriber(subscriber)).sum()
     }
 
-    /// Returns whether the stop notice, which may be staged, must wait for a subscriber's owed topics.
+    /// Returns whether the stop notice, which may be staged, must wait for what a subscriber is owed.
     #[inline]
     pub(super) fn must_defer_stop(&self, slot: u32) -> bool {
-        self.is_closing && !self.subscribers[slot as usize].replay.owed.is_empty()
+        self.is_closing && self.subscribers[slot as usize].is_owed_anything()
     }
 
     /// Queues the rest of all replays of filters.
@@ -59,25 +65,30 @@ impl Publisher {
             let Some(link) = self.subscribers[slot as usize].link else { continue };
             // A staged message may be older than the retained one of its topic, and must not follow that.
             self.queue_staged(shared, links, slot);
-            self.queue_replays_at_once(slot);
+            self.queue_replays_at_once(slot, &mut shared.pool);
             self.limit_kernel_queue(links, slot);
             self.send_marker(shared, links, slot);
             links.list_writer(link);
         }
     }
 
-    /// Refills a subscriber's empty queue with owed topics, or at last with a deferred stop notice. Returns false when
-    /// neither is left, so that the link can close.
+    /// Refills a subscriber's empty queue with owed topics or counts, or at last with a deferred stop notice. Returns false when
+    /// nothing is left, so that the link can close.
     #[cold]
     pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];
         if !subscriber.replay.owed.is_empty() {
-            self.queue_owed(slot, Pace::AtOnce);
+            self.queue_owed(slot, Pace::AtOnce, &mut shared.pool);
+            return true;
+        }
+        if subscriber.recount.is_owed() {
+            subscriber.recount.begin();
+            self.queue_counts(slot, Pace::AtOnce, &mut shared.pool);
             return true;
         }
         let is_stop_owed = std::mem::take(&mut subscriber.is_stop_owed);
         if is_stop_owed {
-            self.queue_status(shared, slot, Source::emit_stopped);
+            self.queue_status(shared, slot, |topics, envelope| topics.source.emit_stopped(envelope));
         }
         is_stop_owed
     }

@@ -5,6 +5,7 @@ use super::Publisher;
 use super::markers::Markers;
 use super::replay::Replay;
 use crate::collections::pool::Pool;
+use crate::fanout::Recount;
 
 /// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
 /// would take memory and be matched for more steps.
@@ -19,6 +20,7 @@ impl Publisher {
     pub(in crate::io::direct) fn remove(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.link = None;
+        self.connected[subscriber.form()] -= 1;
         let was_counted = subscriber.filter_wait.take().is_none();
         if was_counted {
             self.count -= 1;
@@ -34,6 +36,7 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.replay = Replay::default();
         subscriber.markers = Markers::default();
+        subscriber.recount = Recount::default();
         let records = subscriber.queue.abandon(&mut self.store);
         subscriber.dropped += records;
         self.dropped += records;
@@ -47,8 +50,8 @@ impl Publisher {
     #[cold]
     pub(super) fn drop_staged(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let messages =
-            subscriber.staged.drain(..).flatten().map(|index| self.staging.messages[index as usize]);
+        let staging = &self.stagings[subscriber.form()];
+        let messages = subscriber.staged.drain(..).flatten().map(|index| staging.messages[index as usize]);
         let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
         subscriber.dropped += records;
         self.dropped += records;

@@ -3,9 +3,11 @@
 
 use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
-use crate::fanout::{Name, TopicTexts, Version};
+use crate::fanout::{Contents, Loss, Version};
+use crate::io::direct::filters::Filters;
 use crate::io::shared::Shared;
-use crate::wire::RESERVED_TOPIC;
+use crate::wire::agreement::Format;
+use crate::wire::{RESERVED_TOPIC, numbered, zmtp};
 
 /// The least weight that one step of a cut drops. More would lengthen the step. With less, a cut would take more turns.
 const CUT_STEP_WEIGHT: usize = 256 << 10;
@@ -14,34 +16,68 @@ const CUT_STEP_WEIGHT: usize = 256 << 10;
 const CUT_PACE: usize = 8;
 
 impl Recipient {
-    /// Notes that the queue has dropped a message of the host, and returns the name that must take its place.
+    /// Notes that the queue has dropped a message of the host, and returns the loss that must take its place.
     #[inline]
     pub(super) fn note_drop(
         &mut self,
         message: &[u8],
+        contents: Contents,
         version: Option<Version>,
-        texts: &mut TopicTexts,
-    ) -> Option<Name> {
+        all: &Filters,
+    ) -> Option<Loss> {
         self.markers.has_dropped = true;
         if let Some(version) = version {
             self.replay.owed.add(version);
         }
-        self.names.as_mut()?.of_dropped(message, texts)
+        if self.format == Format::Agreed
+            && let Some(place) =
+                zmtp::split_pair(message).and_then(|([_, envelope], _)| numbered::place_of(envelope))
+        {
+            self.recount.note_drop(place.topic);
+        }
+        self.loss_of(message, contents, all)
+    }
+
+    /// Returns the loss for a message that the subscriber does not get, unless a later number or count will reveal that.
+    #[inline]
+    pub(super) fn loss_of(&self, message: &[u8], contents: Contents, all: &Filters) -> Option<Loss> {
+        let ([name, envelope], _) = zmtp::split_pair(message).filter(|_| self.takes_losses())?;
+        let Some(place) = numbered::place_of(envelope) else {
+            return Some(Loss::Unnumbered { records: contents.records });
+        };
+        (!self.knows(name, contents.previous, all)).then_some(Loss::Name { place, name_bytes: name.len() })
+    }
+
+    fn takes_losses(&self) -> bool {
+        self.format == Format::Agreed || self.format == Format::Numbered && self.is_direct
+    }
+
+    /// Returns whether the subscriber gets a topic's message with the serial `previous`, or else its name, or that of an earlier one.
+    ///
+    /// Only messages behind the last marker count. That may confirm a filter that has come back. The subscriber then takes the first
+    /// jump behind it for the effect of the removal, so a name must show where that jump ends.
+    #[inline]
+    fn knows(&self, topic: &[u8], previous: u64, all: &Filters) -> bool {
+        let is_older = |prefix| self.filters.get(prefix).is_some_and(|serial| *serial < previous);
+        previous > self.knows_since
+            || previous > self.markers.last_serial && all.prefixes_of(topic).any(is_older)
     }
 
     /// Returns whether a cut could hide a loss from a numbered subscriber, because it takes no names. The cut might drop the only
     /// record of a topic that has found room. A plain SUB socket asks for no beacons, and reports no gaps anyway.
-    fn would_miss_cut(&self, is_numbered: bool) -> bool {
-        is_numbered && self.names.is_none() && self.filters.contains_key(&RESERVED_TOPIC[..])
+    fn would_miss_cut(&self) -> bool {
+        self.format == Format::Numbered && !self.is_direct && self.filters.contains_key(&RESERVED_TOPIC[..])
     }
 }
 
 impl Publisher {
-    /// Empties the staging buffer, once all subscribers are served. Cuts queues if its messages have made that necessary.
+    /// Empties the staging buffers, once all subscribers are served. Cuts queues if their messages have made that necessary.
     #[inline]
     pub(super) fn clear_staging(&mut self, shared: &mut Shared) {
-        let missed = if self.staging.drops.is_empty() { 0 } else { self.widen_holes() };
-        self.staging.clear(&mut self.store, &mut shared.pool);
+        let missed = if self.stagings.iter().all(|it| it.drops.is_empty()) { 0 } else { self.widen_holes() };
+        for staging in &mut self.stagings {
+            staging.clear(&mut self.store, &mut shared.pool);
+        }
         if missed > 0 {
             self.keep_total(CUT_STEP_WEIGHT.max(CUT_PACE * missed), shared);
         }
@@ -50,11 +86,9 @@ impl Publisher {
     /// Tells each queue how much of what it has dropped is held by another that has stalled. Returns the sum of that.
     fn widen_holes(&mut self) -> usize {
         let mut sum = 0;
-        for (slot, weight) in self.staging.missed_weights(&self.store) {
+        for (slot, weight) in self.stagings.iter().flat_map(|staging| staging.missed_weights(&self.store)) {
             let subscriber = self.subscribers.get_mut(slot as usize);
-            if let Some(subscriber) =
-                subscriber.filter(|it| weight > 0 && !it.would_miss_cut(self.source.is_some()))
-            {
+            if let Some(subscriber) = subscriber.filter(|it| weight > 0 && !it.would_miss_cut()) {
                 subscriber.queue.widen_hole(weight, &self.store);
                 sum += weight;
             }
@@ -92,10 +126,11 @@ impl Publisher {
         queue.cut_some(allowance, &mut self.store, pool, |key, store| {
             dropped += u64::from(store.records(key));
             // An older version would take the place of the newest, if that is owed already.
-            let is_newest =
-                |version: &Version| self.retained.as_ref().is_some_and(|it| it.get(*version).is_some());
+            let is_newest = |version: &Version| {
+                self.retained.as_ref().is_some_and(|it| it.records.topic(*version, store).is_some())
+            };
             let version = store.version(key).filter(is_newest);
-            subscriber.note_drop(store.get(key), version, &mut self.texts)
+            subscriber.note_drop(store.get(key), store.contents(key), version, &self.filters)
         });
         self.cut_slot = queue.is_being_cut().then_some(slot);
         subscriber.queue = queue;

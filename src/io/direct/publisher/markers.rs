@@ -1,4 +1,4 @@
-//! Markers, by which a numbered publisher acknowledges a subscriber's change of filters (WIRE.md).
+//! Markers, by which a publisher acknowledges a subscriber's change of filters (WIRE.md).
 //!
 //! ZeroMQ acknowledges no subscription. So a subscriber cannot tell when it has all retained messages of a new filter,
 //! or the last message of a cancelled one. To find out, it brackets its commands as a *change*, by setting and
@@ -8,21 +8,22 @@
 //! the replays for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a
 //! newer change replaces one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory.
 //!
-//! A draining subscriber cancels its filters in a change, and must still get the retained messages that it lacks. So
-//! where messages are retained, the cancels of a change take effect only with its marker. The rest of the replays and
-//! all owed topics are then queued at once. A paced replay would keep the filters in force, and new records could delay
+//! A draining subscriber cancels its filters in a change, and must still get the retained messages and the counts that it
+//! lacks. So where there can be any, the cancels of a change take effect only with its marker. The rest of the replays,
+//! all owed topics and the counts are then queued at once. A paced replay would keep the filters in force, and new records could delay
 //! the marker without bound.
 //!
-//! A classic publisher follows changes in the same way, but has no envelope in which to send the marker.
+//! A classic connection has changes too, but no envelope in which to send the marker.
 
 use std::collections::BTreeSet;
 
 use super::{Publisher, Recipient};
-use crate::fanout::Names;
+use crate::fanout::TopicTable;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
-use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC, Source};
+use crate::wire::agreement::Format;
+use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
 use crate::wire::zmtp;
 
 /// A change that has ended, and whose marker is not queued yet.
@@ -37,6 +38,8 @@ pub(super) struct PendingMarker {
 #[derive(Default)]
 pub(super) struct Markers {
     pending: Option<PendingMarker>,
+    /// The publisher's serial when the last marker was queued.
+    pub(super) last_serial: u64,
     /// The filters that changes have cancelled, and that stay in force until the next marker.
     pub(super) cancelled: BTreeSet<Prefix>,
     /// Whether a change has begun and not ended.
@@ -82,25 +85,25 @@ impl Publisher {
         let cancelled = std::mem::take(&mut subscriber.markers.cancelled);
         self.write_staged(shared, links, slot);
         if !cancelled.is_empty() {
-            self.queue_replays_at_once(slot);
-            self.queue_owed_at_once(slot);
+            self.queue_replays_at_once(slot, &mut shared.pool);
+            self.queue_owed_at_once(slot, &mut shared.pool);
+            self.queue_counts_at_once(slot, &mut shared.pool);
             self.limit_kernel_queue(links, slot);
         }
         for filter in cancelled {
             self.remove_filter(slot, &filter);
         }
-        let has_loss = self.subscribers[slot as usize].markers.has_dropped;
+        let Recipient { format, markers, recount, .. } = &self.subscribers[slot as usize];
+        let has_loss = if *format == Format::Agreed { recount.is_owed() } else { markers.has_dropped };
         let marker = if self.asks_to_confirm(slot) && change == ChangeId::FIRST {
             Marker::PleaseConfirm
         } else {
             Marker::Change { change, has_loss }
         };
-        self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        let Recipient { queue, names, .. } = &mut self.subscribers[slot as usize];
+        self.queue_status(shared, slot, |topics, envelope| topics.source.emit_marker(marker, envelope));
+        let Recipient { queue, markers, knows_since, .. } = &mut self.subscribers[slot as usize];
         queue.note_marker();
-        if let Some(names) = names {
-            *names = Names::default();
-        }
+        (markers.last_serial, *knows_since) = (self.serial, self.serial);
         self.write_queue(shared, links, slot, link);
     }
 
@@ -109,9 +112,10 @@ impl Publisher {
     /// this subscriber may have had it, or dropped it, before.
     #[inline]
     pub(super) fn take_drops_that_counts_reveal(&mut self, slot: u32) -> bool {
-        let Recipient { staged, markers, .. } = &mut self.subscribers[slot as usize];
-        let has_beacon = |beacon| staged.iter().any(|range| range.contains(&beacon));
-        self.staging.beacon.is_some_and(has_beacon) && std::mem::take(&mut markers.has_dropped)
+        let subscriber = &mut self.subscribers[slot as usize];
+        let has_beacon = |beacon| subscriber.staged.iter().any(|range| range.contains(&beacon));
+        self.stagings[subscriber.form()].beacon.is_some_and(has_beacon)
+            && std::mem::take(&mut subscriber.markers.has_dropped)
     }
 
     /// Queues a control message for one subscriber, even if its queue is full. `emit` writes the envelope.
@@ -119,12 +123,13 @@ impl Publisher {
         &mut self,
         shared: &mut Shared,
         slot: u32,
-        emit: impl FnOnce(Source, &mut Vec<u8>),
+        emit: impl FnOnce(&TopicTable, &mut Vec<u8>),
     ) {
-        // A classic publisher knows changes of filters too, but has no envelopes.
-        let Some(source) = self.source else { return };
+        if self.subscribers[slot as usize].format == Format::Classic {
+            return;
+        }
         let mut envelope = shared.pool.take();
-        emit(source, &mut envelope);
+        emit(&self.topics, &mut envelope);
         let mut message = shared.pool.take();
         zmtp::put_message(&mut message, &STATUS_TOPIC, &[&envelope]);
         shared.pool.give_back(envelope);

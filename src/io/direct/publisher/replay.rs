@@ -21,11 +21,13 @@ use std::collections::BTreeMap;
 
 use super::Publisher;
 use super::owed::OwedTopics;
+use super::retained::Retained;
+use super::staging::Form;
+use crate::collections::pool::Pool;
 use crate::fanout::Pace;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
-use crate::wire::zmtp;
 
 /// The most topics and filters that one step visits. Skipped topics fill no round, so only this keeps a step short.
 /// With fewer, one step could not fill a round.
@@ -78,6 +80,10 @@ impl Publisher {
         if self.is_closing { Pace::AtOnce } else { Pace::InRounds }
     }
 
+    fn has_both_forms(&self) -> bool {
+        !self.connected.contains(&0)
+    }
+
     /// Adds a replay of all of a subscriber's filters, which [`Publisher::list_replay`] must then schedule. A
     /// subscriber asks for that when a standby connection takes over, whose messages it has ignored so far.
     pub(super) fn repeat_replays(&mut self, slot: u32) {
@@ -91,13 +97,14 @@ impl Publisher {
         }
     }
 
-    /// Schedules a step for a subscriber whose replay can go on, or whose marker is due.
+    /// Schedules a step for a subscriber whose replay or recount can go on, or whose marker is due.
     pub(in crate::io::direct) fn list_replay(&mut self, slot: u32) {
         let pace = self.pace();
         let subscriber = &mut self.subscribers[slot as usize];
         let has_marker = subscriber.due_marker().is_some();
         let replay = &mut subscriber.replay;
-        let has_step = !replay.is_over() && subscriber.queue.takes_replayed(pace, &self.store);
+        let has_step =
+            (!replay.is_over() || subscriber.recount.is_under_way()) && subscriber.queue.takes_replayed(pace);
         if (has_step || has_marker) && !replay.is_listed {
             replay.is_listed = true;
             self.replays.push_back(slot);
@@ -113,7 +120,7 @@ impl Publisher {
             // Staged messages go first. An older one must not follow the retained message of its topic, and one that
             // is dropped must be owed before the replay skips its topic.
             self.write_staged(shared, links, slot);
-            self.queue_next(slot);
+            self.queue_next(slot, &mut shared.pool);
             self.limit_kernel_queue(links, slot);
             self.write_queue(shared, links, slot, link);
             self.send_marker(shared, links, slot);
@@ -125,46 +132,57 @@ impl Publisher {
 
     /// Queues the rest of the replays for a subscriber's filters, without pacing. A queue holds only store keys, so no
     /// message is copied. The caller must have written or queued the staged messages.
-    pub(super) fn queue_replays_at_once(&mut self, slot: u32) {
+    pub(super) fn queue_replays_at_once(&mut self, slot: u32, pool: &mut Pool) {
         while !self.subscribers[slot as usize].replay.filters.is_empty() {
-            self.queue_for_filters(slot, Pace::AtOnce);
+            self.queue_for_filters(slot, Pace::AtOnce, pool);
         }
     }
 
     /// Queues all topics that a subscriber is owed, without pacing. The caller must have written or queued the staged
     /// messages.
-    pub(super) fn queue_owed_at_once(&mut self, slot: u32) {
+    pub(super) fn queue_owed_at_once(&mut self, slot: u32, pool: &mut Pool) {
         while !self.subscribers[slot as usize].replay.owed.is_empty() {
-            self.queue_owed(slot, Pace::AtOnce);
+            self.queue_owed(slot, Pace::AtOnce, pool);
         }
     }
 
-    /// Queues the next retained messages for a subscriber, as far as one step and its round allow.
-    fn queue_next(&mut self, slot: u32) {
+    /// Queues the next retained messages, or else counts, for a subscriber, as far as one step and its round allow.
+    fn queue_next(&mut self, slot: u32, pool: &mut Pool) {
         let replay = &mut self.subscribers[slot as usize].replay;
+        if replay.is_over() {
+            return self.queue_counts(slot, self.pace(), pool);
+        }
         replay.has_served_owed =
             !replay.owed.is_empty() && (replay.filters.is_empty() || !replay.has_served_owed);
         if replay.has_served_owed {
-            self.queue_owed(slot, self.pace());
+            self.queue_owed(slot, self.pace(), pool);
         } else {
-            self.queue_for_filters(slot, self.pace());
+            self.queue_for_filters(slot, self.pace(), pool);
         }
     }
 
     /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants. The caller must
     /// have written or queued the staged messages.
-    pub(super) fn queue_owed(&mut self, slot: u32, pace: Pace) {
-        let Some(retained) = &self.retained else { return };
+    pub(super) fn queue_owed(&mut self, slot: u32, pace: Pace, pool: &mut Pool) {
+        let is_mixed = self.has_both_forms();
+        let Some(Retained { records, .. }) = &mut self.retained else { return };
         let subscriber = &mut self.subscribers[slot as usize];
         for _ in 0..VISITS_MAX {
-            if !subscriber.queue.takes_replayed(pace, &self.store) {
+            if !subscriber.queue.takes_replayed(pace) {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
             // A version names one message. A stale one was sent early, forgotten, or replaced by a message that was not
             // dropped: another drop would have updated this entry.
-            let Some(stored) = retained.get(version) else { continue };
-            if subscriber.wants(zmtp::head_of(self.store.get(stored)), &self.filters) {
+            if records.topic(version, &self.store).is_some_and(|topic| subscriber.wants(topic, &self.filters))
+            {
+                let stored = records.message(
+                    version.slot,
+                    Form::of(subscriber.format),
+                    is_mixed,
+                    &mut self.store,
+                    pool,
+                );
                 subscriber.queue.push_replayed(stored, &mut self.store);
             }
         }
@@ -172,17 +190,17 @@ impl Publisher {
 
     /// Takes one step over the replays of a subscriber's filters. The oldest goes first, because later ones skip its
     /// topics.
-    fn queue_for_filters(&mut self, slot: u32, pace: Pace) {
-        let mut visits = 0;
+    fn queue_for_filters(&mut self, slot: u32, pace: Pace, pool: &mut Pool) {
+        let (mut visits, is_mixed) = (0, self.has_both_forms());
         while visits < VISITS_MAX {
-            let Some(retained) = &self.retained else { return };
+            let Some(Retained { topics, records, .. }) = &mut self.retained else { return };
             let subscriber = &mut self.subscribers[slot as usize];
             let Some((serial, mut rest)) = subscriber.replay.filters.pop_first() else { return };
-            for (topic, version, stored) in retained.topics_from(&rest.next_topic) {
+            for (topic, topic_slot) in topics.from(&rest.next_topic) {
                 if !topic.starts_with(rest.filter()) {
                     break;
                 }
-                if visits == VISITS_MAX || !subscriber.queue.takes_replayed(pace, &self.store) {
+                if visits == VISITS_MAX || !subscriber.queue.takes_replayed(pace) {
                     rest.next_topic = topic.into();
                     subscriber.replay.filters.insert(serial, rest);
                     return;
@@ -191,11 +209,19 @@ impl Publisher {
                 let is_older = |prefix| subscriber.filters.get(prefix).is_some_and(|other| *other < serial);
                 let has_older_filter = self.filters.prefixes_of(topic).any(is_older);
                 let is_in_scope = if rest.is_repeat { has_older_filter } else { !has_older_filter };
+                let version = records.version(topic_slot);
                 let predates_filter = version.serial < serial;
                 // A marker waits only for the replays of filters, so those must include their owed topics. Unlike
                 // `queue_owed`, a repeat sends an owed topic even if its filter has been removed since the drop.
                 let is_owed = subscriber.replay.owed.take_early(version);
                 if is_owed || (predates_filter && is_in_scope) {
+                    let stored = records.message(
+                        topic_slot,
+                        Form::of(subscriber.format),
+                        is_mixed,
+                        &mut self.store,
+                        pool,
+                    );
                     subscriber.queue.push_replayed(stored, &mut self.store);
                 }
             }

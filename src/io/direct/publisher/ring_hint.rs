@@ -32,10 +32,11 @@ impl Publisher {
     /// head of the queue comes again. The queue then has one message of each topic that was published in between.
     #[cold]
     fn note_full_ring(&self, slot: u32, ring_size: usize) {
-        let Recipient { queue, staged, .. } = &self.subscribers[slot as usize];
+        let subscriber @ Recipient { queue, staged, .. } = &self.subscribers[slot as usize];
+        let staging = &self.stagings[subscriber.form()];
         let Some(oldest_topic) = queue.messages(&self.store).next().map(zmtp::head_of) else { return };
         let mut topics =
-            staged.iter().cloned().flatten().map(|index| zmtp::head_of(self.staging.message_bytes(index)));
+            staged.iter().cloned().flatten().map(|index| zmtp::head_of(staging.message_bytes(index)));
         if !topics.any(|topic| topic == oldest_topic) || !queue.is_oldest_of_its_own(oldest_topic) {
             return;
         }

@@ -6,16 +6,17 @@
 //! * Staged messages never overtake queued ones.
 //! * Only a full socket makes a queue overflow. If a queue has filled merely because the turn budget deferred its
 //!   writes, the queue is written first, beyond the budget.
-//! * A queue that counts bytes is written with each flush, and not only when a turn finds room in its socket. It is so
+//! * A queue is written with each flush, and not only when a turn finds room in its socket. Without `keep_latest` it is so
 //!   long that a fast subscriber would otherwise stay far behind a host that publishes more in a turn than a socket holds.
 
 use std::mem;
 
 use super::Publisher;
-use crate::fanout::{Contents, Fate, Unit};
+use crate::fanout::{Contents, Fate, emit_losses, weigh};
 use crate::io::direct::link::Links;
 use crate::io::shared::{Quota, Shared};
 use crate::logs::anonymous;
+use crate::wire::agreement::Format;
 
 /// The estimated cost of queueing one message, in written bytes. With less, a step that queues for many subscribers
 /// would overrun a strict budget. With more, it would end early and leave writes to later steps.
@@ -32,10 +33,10 @@ impl Publisher {
     /// Writes the staging buffer to its subscribers, as far as `quota` allows. Clears the buffer once all are served.
     pub(in crate::io::direct) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
         while shared.allows(quota) {
-            let Some(slot) = self.staging.unserved.pop_front() else { break };
+            let Some(slot) = self.unserved.pop_front() else { break };
             self.write_staged(shared, links, slot);
         }
-        if self.staging.unserved.is_empty() {
+        if self.unserved.is_empty() {
             self.clear_staging(shared);
         }
     }
@@ -43,7 +44,7 @@ impl Publisher {
     /// Empties a full staging buffer, so that publishing can go on. Writes for one step, and queues the rest.
     pub(in crate::io::direct) fn empty_staging(&mut self, shared: &mut Shared, links: &mut Links) {
         let quota = shared.quota();
-        while let Some(slot) = self.staging.unserved.pop_front() {
+        while let Some(slot) = self.unserved.pop_front() {
             self.serve(shared, links, slot, shared.allows(quota));
         }
         self.clear_staging(shared);
@@ -68,10 +69,11 @@ impl Publisher {
         let Some(link) = subscriber.link else { return };
         // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
         // it is not, or one `publish` would make a system call for every stalled subscriber.
-        let would_overflow = subscriber.would_overflow(&self.staging, &self.store);
+        let would_overflow = subscriber.would_overflow(&self.stagings, &self.store);
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
+        self.stagings[self.subscribers[slot as usize].form()].close_envelope();
         let reveals_drops = self.take_drops_that_counts_reveal(slot);
         self.limit_unsent_for_latest(links, slot, link);
 
@@ -87,7 +89,7 @@ impl Publisher {
         if writes_directly {
             return links.set_wants_room(shared, link, true);
         }
-        if may_write && !would_overflow && self.store.unit() == Unit::Bytes {
+        if may_write && !would_overflow && !self.keeps_latest {
             self.write_step(shared, links, slot);
         }
         if !links.all[link].wants_room() {
@@ -111,7 +113,9 @@ impl Publisher {
         slot: u32,
         link: u32,
     ) -> Option<Taken> {
-        let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
+        let subscriber = &self.subscribers[slot as usize];
+        let staging = &self.stagings[subscriber.form()];
+        let slices = subscriber.staged.iter().map(|range| staging.bytes_of(range));
         let Some(by_link) = links.write(shared, link, slices.clone()) else {
             self.drop_staged(slot);
             return None;
@@ -132,7 +136,7 @@ impl Publisher {
             let is_drained = self.write_step(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
             let is_stuck = subscriber.queue.position() == before;
-            if is_drained || !subscriber.would_overflow(&self.staging, &self.store) || is_stuck {
+            if is_drained || !subscriber.would_overflow(&self.stagings, &self.store) || is_stuck {
                 return;
             }
         }
@@ -149,11 +153,12 @@ impl Publisher {
         reveals_drops: bool,
     ) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let mut staged = mem::take(&mut subscriber.staged);
+        let (staging, mut staged) =
+            (&mut self.stagings[subscriber.form()], mem::take(&mut subscriber.staged));
         let (mut appended, mut dropped, mut has_overflowed) = (0, 0, false);
         for index in staged.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
-            let bytes = self.staging.message_bytes(index).len();
+            let bytes = staging.message_bytes(index).len();
             let written = taken.min(bytes);
             taken -= written;
             let is_sent = sent >= bytes;
@@ -161,31 +166,44 @@ impl Publisher {
             if is_sent {
                 continue;
             }
-            let offer = self.staging.offer(index, written);
-            let Contents { records, is_stop, .. } = offer.contents;
-            if is_stop && !subscriber.replay.owed.is_empty() {
-                // A subscriber reads nothing after the stop notice, so its owed topics go first (`closing.rs`).
+            let offer = staging.offer(index, written);
+            let contents @ Contents { records, is_stop, .. } = offer.contents;
+            if is_stop && subscriber.is_owed_anything() {
+                // A subscriber reads nothing after the stop notice, so what it is owed goes first (`closing.rs`).
                 subscriber.is_stop_owed = true;
                 continue;
             }
+            let mut loss = None;
             match subscriber.queue.offer(offer, &mut self.store, &mut shared.pool) {
-                Fate::Appended => appended += Unit::Bytes.weigh(1, bytes),
-                Fate::Replaced { records } => {
-                    dropped += u64::from(records);
-                    shared.replaced += u64::from(records);
+                Fate::Appended => appended += weigh(1, bytes),
+                Fate::Replaced(old) => {
+                    let contents = self.store.contents(old);
+                    dropped += u64::from(contents.records);
+                    shared.replaced += u64::from(contents.records);
+                    // A numbered subscriber has the counts of all topics instead.
+                    if subscriber.format == Format::Agreed {
+                        loss = subscriber.loss_of(self.store.get(old), contents, &self.filters);
+                    }
+                    self.store.release(old, &mut shared.pool);
                 }
                 Fate::Dropped if records == 0 => subscriber.markers.has_dropped |= reveals_drops,
                 Fate::Dropped => {
                     dropped += u64::from(records);
                     has_overflowed = true;
-                    let (message, version) = (self.staging.message_bytes(index), self.staging.version(index));
-                    if let Some(name) = subscriber.note_drop(message, version, &mut self.texts) {
-                        subscriber.queue.push_name(name, &mut self.store, &mut shared.pool);
-                    }
-                    if self.store.unit() == Unit::Bytes {
-                        self.staging.note_drop(slot, index);
+                    loss = subscriber.note_drop(
+                        staging.message_bytes(index),
+                        contents,
+                        staging.version(index),
+                        &self.filters,
+                    );
+                    // A cut would free little, and leave topics stale.
+                    if !self.keeps_latest {
+                        staging.note_drop(slot, index);
                     }
                 }
+            }
+            if let Some(loss) = loss {
+                subscriber.queue.push_loss(loss, &mut self.store, &mut shared.pool);
             }
         }
         // The list is empty now, but keeps its allocation.
@@ -200,12 +218,10 @@ impl Publisher {
     }
 
     fn note_overflow(&self) {
-        let setting = if self.store.unit() == Unit::Bytes { "queue_bytes_max" } else { "queue_records_max" };
         self.overflow_hint.give(anonymous!(
-            "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `{}` for bursts, or wait \
+            "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `queue_bytes_max` for bursts, or wait \
              for room with `try_publish` (`publish_wait` in tokio and Python)",
-            self.channel,
-            setting
+            self.channel
         ));
     }
 
@@ -230,13 +246,13 @@ impl Publisher {
             return false;
         }
         let quota = shared.quota();
-        self.encode_names(shared, slot);
+        self.encode_losses(shared, slot);
         loop {
             if !self.write_some(shared, links, slot, link) {
                 self.drop_queue(slot, &mut shared.pool);
                 return true;
             }
-            if !self.encode_names(shared, slot) {
+            if !self.encode_losses(shared, slot) {
                 break;
             }
             if !shared.allows(quota) {
@@ -248,6 +264,9 @@ impl Publisher {
         let is_drained = self.subscribers[slot as usize].queue.is_empty();
 
         if !self.is_closing {
+            if is_drained {
+                self.subscribers[slot as usize].recount.begin();
+            }
             self.list_replay(slot);
         } else if is_drained && self.refill_closing_queue(shared, slot) {
             links.list_writer(link);
@@ -256,7 +275,7 @@ impl Publisher {
         is_drained
     }
 
-    /// Writes a queue for one step, up to its next list of names. Returns false if the socket is broken.
+    /// Writes a queue for one step, up to its next list of losses. Returns false if the socket is broken.
     #[inline]
     fn write_some(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) -> bool {
         let queue = &mut self.subscribers[slot as usize].queue;
@@ -274,15 +293,18 @@ impl Publisher {
         true
     }
 
-    /// Makes the names writable that are next in a subscriber's queue. Returns whether there were any.
+    /// Makes the losses writable that are next in a subscriber's queue. Returns whether there were any.
     #[inline]
-    fn encode_names(&mut self, shared: &mut Shared, slot: u32) -> bool {
-        let Some(source) = self.source else { return false };
-        self.subscribers[slot as usize].queue.encode_names(&mut self.store, &mut shared.pool, |list, pool| {
-            let (mut envelope, mut message) = (pool.take(), pool.take());
-            self.texts.emit(source, list, &mut envelope, &mut message);
-            pool.give_back(envelope);
-            message
-        })
+    fn encode_losses(&mut self, shared: &mut Shared, slot: u32) -> bool {
+        self.subscribers[slot as usize].queue.encode_losses(
+            &mut self.store,
+            &mut shared.pool,
+            |list, pool| {
+                let (mut envelope, mut message) = (pool.take(), pool.take());
+                emit_losses(list, &self.topics, &mut envelope, &mut message);
+                pool.give_back(envelope);
+                message
+            },
+        )
     }
 }

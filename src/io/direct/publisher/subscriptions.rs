@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use super::Publisher;
 use super::replay::FilterReplay;
+use super::staging::Form;
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::io::direct::link::Links;
 use crate::wire::RESERVED_TOPIC;
+use crate::wire::agreement::Format;
 use crate::wire::numbered::{ChangeId, JOINING_FILTER};
 use crate::wire::zmtp::{Command, Fault};
 
@@ -54,6 +56,7 @@ impl Publisher {
         now: WatchTime,
     ) -> Result<(), Fault> {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
+        self.stagings[Form::Enveloped as usize].close_envelope();
         let is_subscribe = matches!(command, Command::Subscribe(_));
         if let Some(change) = ChangeId::of_filter(prefix) {
             self.follow_change(slot, change, is_subscribe);
@@ -75,8 +78,11 @@ impl Publisher {
             (true, false) => self.add_filter(slot, prefix)?,
             (true, true) => _ = subscriber.markers.cancelled.remove(prefix),
             (false, false) => {}
-            // The marker of this change promises the retained messages of the filter (`markers.rs`).
-            (false, true) if subscriber.markers.is_changing && self.retained.is_some() => {
+            // The marker of this change promises the retained messages and the counts of the filter (`markers.rs`).
+            (false, true)
+                if subscriber.markers.is_changing
+                    && (self.retained.is_some() || subscriber.format == Format::Agreed) =>
+            {
                 subscriber.markers.cancelled.insert(prefix.into());
             }
             (false, true) => self.remove_filter(slot, prefix),
@@ -91,6 +97,11 @@ impl Publisher {
         match change {
             ChangeId::REPEAT if is_begin => {}
             ChangeId::REPEAT => self.repeat_replays(slot),
+            ChangeId::RECOUNT if subscriber.format == Format::Agreed => {
+                if !is_begin {
+                    subscriber.recount.begin_full();
+                }
+            }
             _ if is_begin => subscriber.markers.begin_change(),
             _ => {
                 subscriber.markers.end_change(change, self.serial);
@@ -108,11 +119,15 @@ impl Publisher {
         }
         self.serial += 1;
         subscriber.filters.insert(prefix.into(), self.serial);
+        subscriber.knows_since = self.serial;
         if self.retained.is_some() {
             subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
             self.list_replay(slot);
         }
         self.filters.add(prefix, slot);
+        if prefix == RESERVED_TOPIC {
+            self.note_beacon_filter(slot);
+        }
         self.note_interest(slot, prefix);
         self.clean_up_departed(REMOVALS_PER_NEW_FILTER);
         Ok(())

@@ -23,7 +23,10 @@ impl Publisher {
         }
         let subscriber = &mut self.subscribers[slot as usize];
         let Some(stream) = links.all[link].stream() else { return };
-        let bytes = self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES_MIN, LATEST_UNSENT_BYTES_MAX);
+        let bytes = self.stagings[subscriber.form()]
+            .bytes
+            .len()
+            .clamp(LATEST_UNSENT_BYTES_MIN, LATEST_UNSENT_BYTES_MAX);
         let limit = bytes.next_power_of_two() as u32;
         if limit > subscriber.unsent_max {
             stream.limit_unsent(limit);

@@ -4,23 +4,24 @@ use std::collections::VecDeque;
 
 use super::{connection, frame, frames, has_tls};
 use crate::clock::WatchTime;
-use crate::fanout::{Contents, Unit};
+use crate::fanout::{Bound, weigh};
+use crate::io::direct::handshake::PeerInfo;
 use crate::io::direct::link::{Link, Links, Stage};
-use crate::io::direct::publisher::Publisher;
+use crate::io::direct::publisher::{Publisher, Record};
 use crate::io::error::SendRefused;
 use crate::io::shared::Shared;
+use crate::io::socket::Listen;
 use crate::io::stream::Stream;
 use crate::model::{Dice, Memory, with_seeds};
-use crate::wire::zmtp::Command;
-
-const ONE_RECORD: Contents =
-    Contents { records: 1, is_lossless: false, is_stop: false, is_continuation: false };
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::Source;
+use crate::wire::zmtp::{Command, Greeting};
 
 const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
 const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
 
 /// Every third seed writes in steps. They are short, so that they end anywhere.
-fn shared_of(seed: u64) -> Shared {
+pub(super) fn shared_of(seed: u64) -> Shared {
     let mut shared = Shared::new(false).unwrap();
     if seed % 3 == 1 {
         shared.step_bytes = 17_000;
@@ -29,15 +30,15 @@ fn shared_of(seed: u64) -> Shared {
 }
 
 /// The other end of a link, and all that it has read.
-struct Peer {
-    link: u32,
+pub(super) struct Peer {
+    pub(super) link: u32,
     stream: Stream,
     wire: Memory,
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Peer {
-    fn new(shared: &mut Shared, links: &mut Links, seed: u64) -> Self {
+    pub(super) fn new(shared: &mut Shared, links: &mut Links, seed: u64) -> Self {
         let [(own, _), (stream, wire)] = connection(seed);
         let link = links.insert(shared, Link::new(Stage::Subscribed, 0), own).unwrap().index();
         links.set_wants_room(shared, link, false);
@@ -47,7 +48,7 @@ impl Peer {
 
     /// Reads all that was written, and lets the socket take so many bytes. Returns whether the poller reports that, or
     /// the link waits for its next step.
-    fn make_room(&mut self, links: &mut Links, room: usize) -> bool {
+    pub(super) fn make_room(&mut self, links: &mut Links, room: usize) -> bool {
         let mut buffer = vec![0; 64 << 10];
         while let Some(bytes @ 1..) = self.stream.read(&mut buffer) {
             self.bytes.extend_from_slice(&buffer[..bytes]);
@@ -116,15 +117,35 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
     });
 }
 
-/// Returns a publisher whose queues are short or long, with the unit of their bound and that bound.
-fn draw_publisher(dice: &mut Dice) -> (Publisher, Unit, usize) {
-    let publisher = |messages_max| Publisher::new("prices".parse().unwrap(), messages_max, 9, None);
-    if dice.below(2) == 0 {
-        let messages_max = dice.pick(&[2, 5, 1000]);
-        return (publisher(messages_max), Unit::Messages, messages_max as usize);
-    }
+/// Returns a default publisher whose queues are short or long, with their bound.
+pub(super) fn draw_publisher(dice: &mut Dice, keeps_latest: bool) -> (Publisher, usize) {
     let bytes_max = (16 << 10) + dice.size(&[1 << 10, 100 << 10, 2 << 20]);
-    (publisher(2000).count_bytes(bytes_max as u64), Unit::Bytes, bytes_max)
+    let publisher = Publisher::of(Listen::Pub {
+        channel: "prices".parse().unwrap(),
+        frames: 0,
+        bound: Bound::of(Some(bytes_max as u64)),
+        filters_queued: 0,
+        filters_max: 9,
+        subscribers_max: None,
+        subscribers_required: 0,
+        keeps_latest,
+        retained_bytes: None,
+        numbering: Numbering::ByAgreement,
+        source: Source { channel: 1, run: 2 },
+    });
+    (publisher.unwrap(), bytes_max)
+}
+
+pub(super) fn subscriber(numbering: Numbering) -> PeerInfo {
+    let (greeting, takes_names) = (Greeting { has_commands: true }, numbering != Numbering::Off);
+    PeerInfo { greeting, identity: None, is_xpub: false, takes_names, numbering }
+}
+
+pub(super) fn publish(publisher: &mut Publisher, shared: &mut Shared, links: &mut Links, record: Record<'_>) {
+    publisher.publish(&mut shared.pool, record, false).unwrap();
+    if publisher.is_staging_full() {
+        publisher.empty_staging(shared, links);
+    }
 }
 
 /// Returns how many of the `wanted` messages are not in `bytes`, which have nothing else but whole pongs.
@@ -145,10 +166,10 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
     with_seeds(48, |dice, seed| {
         let (shared, mut links, pong) =
             (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()), frame(4, b"\x04PONG"));
-        let (mut publisher, unit, queue_max) = draw_publisher(dice);
+        let (mut publisher, queue_max) = draw_publisher(dice, false);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
             let peer = Peer::new(shared, &mut links, seed);
-            let number = publisher.add(peer.link, false, WatchTime::START);
+            let number = publisher.add(peer.link, subscriber(Numbering::Off), WatchTime::START);
             publisher.filter(number, Command::Subscribe(prefix), WatchTime::START).unwrap();
             (peer, number, prefix, VecDeque::new())
         });
@@ -163,9 +184,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                         serial += 1;
                         let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
-                        if publisher.publish(&mut shared.pool, &topic, &parts, ONE_RECORD).unwrap() {
-                            publisher.empty_staging(shared, &mut links);
-                        }
+                        publish(&mut publisher, shared, &mut links, Record::new(&topic, &parts));
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
                             wanted.push_back(frames(&topic, &parts).concat());
                         }
@@ -191,14 +210,14 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                 }
             }
             // TLS takes more than its socket, and those messages stay queued whatever the bound.
-            let is_bounded = |queued: usize| unit.weigh(queued.saturating_sub(1), 0) < queue_max;
+            let is_bounded = |queued: usize| weigh(queued.saturating_sub(1), 0) < queue_max;
             assert!(has_tls(seed) || publisher.counts(&links).all(|counts| is_bounded(counts.queued)));
         }
         let counts: Vec<_> = publisher.counts(&links).collect();
         for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(counts) {
             assert!(!peer.make_room(&mut links, 0) && counts.queued == 0);
             assert_eq!(missing(&peer.bytes, &wanted, &pong), counts.dropped);
-            let weight = unit.weigh(wanted.len(), wanted.iter().map(Vec::len).sum());
+            let weight = weigh(wanted.len(), wanted.iter().map(Vec::len).sum());
             assert!(counts.dropped == 0 || weight > queue_max);
         }
     });
@@ -208,18 +227,17 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
 fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_the_socket_cuts_it() {
     with_seeds(120, |dice, seed| {
         let (shared, mut links) = (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()));
-        let (mut publisher, ..) = draw_publisher(dice);
+        let (mut publisher, ..) = draw_publisher(dice, false);
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(shared, &mut links, seed);
-        let (number, part) = (publisher.add(peer.link, false, WatchTime::START), dice.text(size));
+        let (number, part) =
+            (publisher.add(peer.link, subscriber(Numbering::Off), WatchTime::START), dice.text(size));
         publisher.filter(number, Command::Subscribe(b"t"), WatchTime::START).unwrap();
         for _ in 0..=dice.below(4) {
             peer.make_room(&mut links, dice.below(50_000));
             publisher.write_step(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
-                if publisher.publish(&mut shared.pool, b"t", &[part], ONE_RECORD).unwrap() {
-                    publisher.empty_staging(shared, &mut links);
-                }
+                publish(&mut publisher, shared, &mut links, Record::new(b"t", &[part]));
                 records += 1;
             }
             publisher.flush(shared, &mut links, shared.quota());

@@ -98,7 +98,13 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
 fn a_subscriber_receives_only_topics_that_match_its_filters() {
     let io = &mut io();
     let (publisher, bound) = io.listen(publishing(), &text("tcp://127.0.0.1:*"), plain(0, 0)).unwrap();
-    let subscriber = io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), plain(0, 0)).unwrap();
+    let subscriber = io
+        .dial(
+            Dial::Sub { frames: 1000, numbering: Numbering::Off },
+            &Endpoint::try_from(&bound).unwrap(),
+            plain(0, 0),
+        )
+        .unwrap();
     assert!(io.filter(subscriber, b"a", true));
     let mut record = Inbound::default();
     wait(io, "a published record", |io| {

@@ -1,0 +1,175 @@
+//! The topics of one run of a publisher, with the number of records that each has had.
+//!
+//! Every default publisher has this table, even one that puts a unique id into each topic. So the table is bounded, a new topic
+//! allocates nothing of its own, and a topic that finds no room is only left without numbers. A topic takes its name and 32 bytes.
+
+use std::hash::BuildHasher;
+
+use crate::collections::bytes::are_equal;
+use crate::collections::route_hash::RouteHashes;
+use crate::wire::numbered::{COUNTS_MAX, Sequence, Source, TOPIC_BYTES_MAX, TOPICS_MAX};
+
+/// The bits of a slot that hold the index of a topic plus one. The others hold a part of its hash.
+const INDEX_MASK: u32 = 2 * TOPICS_MAX as u32 - 1;
+const EMPTY: u32 = 0;
+const SLOTS_MIN: usize = 8;
+
+const _: () = assert!(TOPICS_MAX.is_power_of_two() && TOPICS_MAX * TOPIC_BYTES_MAX <= u32::MAX as usize);
+
+#[derive(Debug)]
+pub(crate) struct TopicEntry {
+    /// How many records the topic has had.
+    pub(crate) count: u64,
+    /// The publisher's serial at the topic's last message, or 0. Only the direct transport has serials.
+    pub(crate) serial: u64,
+    name_at: u32,
+    name_bytes: u8,
+}
+
+#[derive(Debug)]
+pub(crate) struct TopicTable {
+    pub(crate) source: Source,
+    /// By index, which is the order of their first records.
+    entries: Vec<TopicEntry>,
+    /// The names, back to back.
+    names: Vec<u8>,
+    /// A hash table with linear probing, at most half full. The standard one would own a copy of each name.
+    slots: Vec<u32>,
+    hashes: RouteHashes,
+}
+
+impl TopicTable {
+    pub(crate) fn new(source: Source) -> Self {
+        let (slots, hashes) = (vec![EMPTY; SLOTS_MIN], RouteHashes::default());
+        Self { source, entries: Vec::new(), names: Vec::new(), slots, hashes }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    #[inline]
+    pub(crate) fn name(&self, index: u32) -> &[u8] {
+        let TopicEntry { name_at, name_bytes, .. } = self.entries[index as usize];
+        &self.names[name_at as usize..][..name_bytes.into()]
+    }
+
+    pub(crate) fn count(&self, index: u32) -> u64 {
+        self.entries[index as usize].count
+    }
+
+    #[inline]
+    pub(crate) fn entry(&mut self, index: u32) -> &mut TopicEntry {
+        &mut self.entries[index as usize]
+    }
+
+    /// Returns the index of a topic, and adds the topic if it is new. Returns `None` if it is too long, or one too many.
+    #[inline]
+    pub(crate) fn index_of(&mut self, topic: &[u8]) -> Option<u32> {
+        let hash = self.hashes.hash_one(topic);
+        self.find(topic, hash).or_else(|| self.has_room_for(topic).then(|| self.add(topic, hash)))
+    }
+
+    /// Returns the sequence number of a topic's last record, or `None` if the topic gets no numbers.
+    pub(crate) fn last_sequence(&self, topic: &[u8]) -> Option<Sequence> {
+        let known = self.find(topic, self.hashes.hash_one(topic)).map(|index| self.count(index));
+        let number = known.or(self.has_room_for(topic).then_some(0))?;
+        Some(Sequence { run: self.source.run, number })
+    }
+
+    fn has_room_for(&self, topic: &[u8]) -> bool {
+        self.len() < TOPICS_MAX && topic.len() <= TOPIC_BYTES_MAX
+    }
+
+    #[inline]
+    fn find(&self, topic: &[u8], hash: u64) -> Option<u32> {
+        let mut at = hash as usize;
+        loop {
+            let slot = self.slots[at & (self.slots.len() - 1)];
+            let index = (slot & INDEX_MASK).checked_sub(1)?;
+            if slot & !INDEX_MASK == tag_of(hash) && are_equal(self.name(index), topic) {
+                return Some(index);
+            }
+            at = at.wrapping_add(1);
+        }
+    }
+
+    fn add(&mut self, topic: &[u8], hash: u64) -> u32 {
+        let index = self.len() as u32;
+        if 2 * self.len() == self.slots.len() {
+            self.grow();
+        }
+        let (name_at, name_bytes) = (self.names.len() as u32, topic.len() as u8);
+        self.entries.push(TopicEntry { count: 0, serial: 0, name_at, name_bytes });
+        self.names.extend_from_slice(topic);
+        self.place(index, hash);
+        index
+    }
+
+    /// Grows fourfold, so that the last and longest rehash has a quarter of all topics.
+    #[cold]
+    fn grow(&mut self) {
+        self.slots = vec![EMPTY; 4 * self.slots.len()];
+        for index in 0..self.len() as u32 {
+            self.place(index, self.hashes.hash_one(self.name(index)));
+        }
+    }
+
+    fn place(&mut self, index: u32, hash: u64) {
+        let mask = self.slots.len() - 1;
+        let mut at = hash as usize & mask;
+        while self.slots[at] != EMPTY {
+            at = (at + 1) & mask;
+        }
+        self.slots[at] = tag_of(hash) | (index + 1);
+    }
+
+    /// Returns how many envelopes the counts of all topics take. Even without a topic there is one, because a numbered subscriber takes
+    /// a beacon before any envelope for the sign of a classic publisher.
+    pub(crate) fn count_envelopes(&self) -> usize {
+        self.len().div_ceil(COUNTS_MAX).max(1)
+    }
+
+    /// Writes one of those envelopes.
+    pub(crate) fn emit_counts(&self, part: usize, envelope: &mut Vec<u8>) {
+        let first = part * COUNTS_MAX;
+        let entries = &self.entries[first..self.len().min(first + COUNTS_MAX)];
+        self.source.emit_counts(first as u32, entries.iter().map(|entry| &entry.count), envelope);
+    }
+
+    /// Writes the short envelope that makes the publisher ready at a new subscriber. It has only the count 0 of the next unused index,
+    /// which tells the subscriber which topics it sees from their start.
+    pub(crate) fn emit_announcement(&self, envelope: &mut Vec<u8>) {
+        match self.len() {
+            TOPICS_MAX => self.source.emit_counts(0, &[], envelope),
+            next => self.source.emit_counts(next as u32, &[0], envelope),
+        }
+    }
+}
+
+#[inline]
+fn tag_of(hash: u64) -> u32 {
+    (hash >> 32) as u32 & !INDEX_MASK
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_topic_keeps_its_index_and_only_long_or_late_ones_get_none() {
+        let mut table = TopicTable::new(Source { channel: 1, run: 2 });
+        let name = |index: u32| index.to_string().repeat(1 + index as usize % 3).into_bytes();
+        assert_eq!((table.index_of(&[7; TOPIC_BYTES_MAX + 1]), table.index_of(b"")), (None, Some(0)));
+        assert_eq!(table.last_sequence(b"new").map(|it| it.number), Some(0));
+        for index in (1..TOPICS_MAX as u32).chain(1..TOPICS_MAX as u32) {
+            let topic = [&name(index)[..], &index.to_be_bytes()].concat();
+            assert_eq!(table.index_of(&topic), Some(index));
+            assert_eq!(table.name(index), topic);
+        }
+        table.entry(0).count = 5;
+        assert_eq!((table.index_of(b"new"), table.last_sequence(b"new")), (None, None));
+        assert_eq!(table.last_sequence(b""), Some(Sequence { run: 2, number: 5 }));
+        assert_eq!(table.slots.len(), 2 * TOPICS_MAX);
+    }
+}

@@ -1,0 +1,169 @@
+//! Takes the host's records and the engine's own messages: numbers, retains and stages them.
+//!
+//! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope, which needs
+//! neither a look-up of the topic nor one of the filters.
+
+use super::staging::{Form, Record};
+use super::{Publisher, Recipient};
+use crate::collections::pool::Pool;
+use crate::fanout::Contents;
+use crate::io::error::Unpublished;
+use crate::io::socket::Status;
+use crate::wire::agreement::Numbering;
+use crate::wire::numbered::{Place, STATUS_TOPIC};
+use crate::wire::{BEACON_PAYLOAD, RESERVED_TOPIC};
+
+/// A set of forms, by their indexes.
+type Forms = [bool; 2];
+
+const BOTH: Forms = [true, true];
+const PLAIN: Forms = [true, false];
+const ENVELOPED: Forms = [false, true];
+
+impl Publisher {
+    /// Publishes a record of the host. A record that is refused takes no sequence number, or subscribers would see a gap.
+    #[inline]
+    pub(in crate::io) fn publish(
+        &mut self,
+        pool: &mut Pool,
+        record: Record<'_>,
+        is_lossless: bool,
+    ) -> Result<(), Unpublished> {
+        if is_lossless && !self.check_room(record.topic) {
+            return Err(Unpublished::NoRoom);
+        }
+        let Some(index) = self.stagings[Form::Enveloped as usize].join(record, is_lossless) else {
+            return self.publish_message(pool, record, is_lossless);
+        };
+        if let Some(index) = index {
+            self.topics.entry(index).count += 1;
+        }
+        if self.connected[Form::Plain as usize] > 0 && self.assign(record.topic, PLAIN) == PLAIN {
+            let contents = Contents { records: 1, is_lossless, ..Contents::default() };
+            self.stagings[Form::Plain as usize].put_plain(record, contents, pool);
+        }
+        Ok(())
+    }
+
+    /// Publishes a record that begins a message.
+    #[inline]
+    fn publish_message(
+        &mut self,
+        pool: &mut Pool,
+        record: Record<'_>,
+        is_lossless: bool,
+    ) -> Result<(), Unpublished> {
+        self.stagings[Form::Enveloped as usize].close_envelope();
+        let index = if self.numbering == Numbering::Off { None } else { self.topics.index_of(record.topic) };
+        if index.is_none() && self.numbering == Numbering::Always {
+            return Err(Unpublished::TopicLimit);
+        }
+        let place = index.map(|topic| Place { topic, first: self.topics.count(topic) });
+        self.serial += 1;
+        let version = match &mut self.retained {
+            None => None,
+            Some(retained) => {
+                let [plain, enveloped] = self.connected;
+                let is_plain = self.numbering == Numbering::Off || plain > enveloped;
+                let stored = (if is_plain { Form::Plain } else { Form::Enveloped }, place, self.serial);
+                Some(retained.put(record, stored, &mut self.store, pool).ok_or(Unpublished::RetainLimit)?)
+            }
+        };
+        let mut contents = Contents { records: 1, is_lossless, ..Contents::default() };
+        if let Some(entry) = index.map(|index| self.topics.entry(index)) {
+            entry.count += 1;
+            contents.previous = std::mem::replace(&mut entry.serial, self.serial);
+        }
+        let wanted = self.assign(record.topic, BOTH);
+        let [plain, enveloped] = &mut self.stagings;
+        if wanted[Form::Plain as usize] {
+            plain.put_plain(record, contents, pool);
+            version.into_iter().for_each(|version| plain.note_retained(version));
+        }
+        if wanted[Form::Enveloped as usize] {
+            enveloped.put_enveloped(record, (self.topics.source, place), contents, pool);
+            version.into_iter().for_each(|version| enveloped.note_retained(version));
+        }
+        Ok(())
+    }
+
+    /// Publishes a message of the engine. If the publisher is always numbered, the counts of all topics precede a beacon and the stop
+    /// notice. Agreed connections get theirs one by one (`counts.rs`).
+    pub(in crate::io) fn publish_status(&mut self, pool: &mut Pool, status: Status) {
+        let mut envelope = pool.take();
+        if self.numbering == Numbering::Always && status != Status::Announcement {
+            for part in 0..self.topics.count_envelopes() {
+                self.topics.emit_counts(part, &mut envelope);
+                // A queue takes all parts or none. Otherwise a short one would drop the same last counts each time, and their topics
+                // would never get a gap.
+                let contents = Contents { is_continuation: part > 0, ..Contents::default() };
+                self.stage_control(pool, Record::new(&STATUS_TOPIC, &[&envelope]), contents);
+                envelope.clear();
+            }
+        }
+        let contents = Contents { is_stop: status == Status::Stop, ..Contents::default() };
+        match status {
+            Status::Announcement => self.topics.emit_announcement(&mut envelope),
+            Status::Stop => self.topics.source.emit_stopped(&mut envelope),
+            Status::Beacon => {
+                self.stage_control(pool, Record::new(&RESERVED_TOPIC, &[&BEACON_PAYLOAD]), contents);
+                self.begin_recounts();
+            }
+        }
+        if !envelope.is_empty() {
+            self.stage_control(pool, Record::new(&STATUS_TOPIC, &[&envelope]), contents);
+        }
+        pool.give_back(envelope);
+    }
+
+    /// Stages a beacon for all subscribers that want it, or an envelope for those that read envelopes.
+    fn stage_control(&mut self, pool: &mut Pool, message: Record<'_>, contents: Contents) {
+        let is_beacon = message.topic == RESERVED_TOPIC;
+        let wanted = self.assign(message.topic, if is_beacon { BOTH } else { ENVELOPED });
+        for form in Form::ALL.into_iter().filter(|form| wanted[*form as usize]) {
+            let staging = &mut self.stagings[form as usize];
+            if is_beacon {
+                staging.beacon = Some(staging.messages.len() as u32);
+            }
+            staging.close_envelope();
+            staging.put_plain(message, contents, pool);
+        }
+    }
+
+    /// Returns whether a staging buffer is full, so that the caller must empty it.
+    #[inline]
+    pub(in crate::io::direct) fn is_staging_full(&self) -> bool {
+        self.stagings.iter().any(|it| {
+            it.bytes.len() >= self.staged_bytes_max || it.messages.len() >= self.staged_messages_max
+        })
+    }
+
+    /// Adds the next message of its staging buffer to each subscriber that wants `topic` in one of the `forms`. Returns the forms that
+    /// have such a subscriber, in which the caller must stage the message.
+    #[inline]
+    fn assign(&mut self, topic: &[u8], forms: Forms) -> Forms {
+        let mut wanted = [false; 2];
+        self.filters.find(topic, |slot| {
+            // A departed subscriber still matches until all its filters are removed.
+            let Recipient { link: Some(_), staged, format, .. } = &mut self.subscribers[slot as usize] else {
+                return;
+            };
+            let form = Form::of(*format) as usize;
+            if !forms[form] {
+                return;
+            }
+            wanted[form] = true;
+            let index = self.stagings[form].messages.len() as u32;
+            match staged.last_mut() {
+                // The range is adjacent, or includes the message already because another filter has matched too.
+                Some(range) if range.end >= index => range.end = index + 1,
+                Some(_) => staged.push(index..index + 1),
+                None => {
+                    staged.push(index..index + 1);
+                    self.unserved.push_back(slot);
+                }
+            }
+        });
+        wanted
+    }
+}
