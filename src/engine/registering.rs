@@ -65,7 +65,7 @@ impl Engine {
     /// # Errors
     ///
     /// `SecondSubscriber`, `ChannelElsewhere`, `MessageLimit`, `MixedSources`, `EndpointTwice`, `NodeTwice`,
-    /// `ReservedTopic`, `FilterTooLong` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
+    /// `NoFilter`, `ReservedTopic`, `FilterTooLong` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn subscribe(&mut self, subscriber: Subscriber) -> Result<(), RegisterError> {
         self.register(|core| fanout::subscribe(core, subscriber))
     }
@@ -129,8 +129,8 @@ impl Engine {
 
     /// Stops the engine, and closes its connections gracefully. To finish accepted work first, use [`Engine::drain`].
     ///
-    /// The engine notifies the peers. A classic (unnumbered) publisher cannot notify its subscribers, because the
-    /// protocol has no record for that. The subscribers see the connection break. The host gets the end of every
+    /// The engine notifies the peers. A publisher cannot do so on a classic connection, whose format has no
+    /// record for that. Such a subscriber sees the connection break. The host gets the end of every
     /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`), and last
     /// [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be registered or sent. The
     /// sockets close in the background. Connections with CURVE keys, and all those of the direct transport, close only

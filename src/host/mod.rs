@@ -223,7 +223,7 @@ pub enum Event<'a> {
         /// details.
         is_complete: bool,
     },
-    /// A publisher is ready: its first valid record arrived. On a quiet classic channel this record is the next beacon
+    /// A publisher is ready: its first valid record arrived. On a quiet classic connection this record is the next beacon
     /// (heartbeat), up to 5 s after connecting ([`CHECK_INTERVAL`](crate::CHECK_INTERVAL)).
     ///
     /// The publisher sends a record only if it already knows a filter that matches. It knows all filters when

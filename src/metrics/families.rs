@@ -368,7 +368,7 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| number(emit, row.status.ready),
     ),
     topology(
-        counter("wakeful_published_missed", "Records of a numbered channel that never arrived"),
+        counter("wakeful_published_missed", "Published records that never arrived, as gaps report them"),
         |end| !sends(end),
         |row, emit| count(emit, row.totals.missed_records),
     ),

@@ -291,7 +291,7 @@ pub struct Counters {
     pub requests_expired: u64,
     /// Requests that were declined, because they had waited too long (`shed_load`, `request_wait_max`).
     pub requests_shed: u64,
-    /// Records of numbered channels that never arrived here.
+    /// Published records that never arrived here, as [gaps](crate::Event::Gap) report them.
     pub published_missed: u64,
     /// Connections to a listener with a secret that showed a wrong one, or none.
     pub secrets_refused: u64,

@@ -50,8 +50,8 @@ calls!(
     }
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
-    /// `Relocating`, `Draining` or `Error`. If a drain has cancelled the filters of a subscriber, a numbered one sets
-    /// them again, and reports what it has missed as gaps. A classic one delivers its backlog, loses its publisher as
+    /// `Relocating`, `Draining` or `Error`. If a drain has cancelled the filters of a subscriber, it sets them again, and
+    /// reports what it has missed as gaps. On a classic connection it instead delivers its backlog, loses its publisher as
     /// [`Closed`](crate::LostReason::Closed), and dials again.
     ///
     /// The connections that waited for the handlers become ready now, or in the next turn if no turn is
@@ -166,8 +166,8 @@ calls!(
     /// A subscriber stops its publishers' streams and reads each to its end, as in a [drain](Self::drain) of the engine. But
     /// the host can go on publishing, and may keep the subscriber paused until it has room. `Drained` follows the last record,
     /// so a stage of a pipeline can [restart without loss](crate::manual::fanout#a-middle-stage). A publisher that
-    /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), a classic subscriber
-    /// reconnects, and a numbered one gets gaps for the topics that it knows.
+    /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), the subscriber
+    /// gets gaps for the topics that it knows, and dials a classic connection anew.
     ///
     /// # Errors
     ///

@@ -37,7 +37,7 @@ pub(crate) struct Totals {
     pub(crate) round_trips: Histogram,
     /// Messages that were not confirmed as handled when their connection ended.
     pub(crate) unconfirmed: u64,
-    /// Records of a numbered channel that never arrived.
+    /// Published records that never arrived.
     pub(crate) missed_records: u64,
     /// Published records that a newer one has replaced here.
     pub(crate) skipped_records: u64,
