@@ -147,8 +147,8 @@ struct Topic {
     name: Arc<[u8]>,
     /// How many records the topic has had, as far as they were delivered, reported or not wanted.
     seen: u64,
-    /// How many of those came before the first that was delivered or reported.
-    before_first: u64,
+    /// Those that were passed over before the first record, or before the first behind the marker of a filter that has come back.
+    excused: Range<u64>,
     interest: Interest,
     /// Whether the host has missed the last of them, or has removed its filter since. It then wants a retained copy.
     lacks_last: bool,
@@ -160,6 +160,9 @@ impl Topic {
     fn advance(&mut self, sighting: Sighting, count: u64, confirmed: u64) -> Option<Gap> {
         let missed = count.saturating_sub(self.seen);
         let (interest, jump) = self.interest.after(sighting, confirmed);
+        if missed > 0 && matches!(self.interest, Interest::Returning { filter, .. } if filter <= confirmed) {
+            self.excused = self.seen..count;
+        }
         self.interest = interest;
         if jump != Jump::Unfinished {
             self.seen += missed;
@@ -213,7 +216,7 @@ impl Topics {
             self.first_counts.get(at).copied().or(self.new_from.filter(|new| at >= *new).map(|_| 0));
         let seen = first_count.filter(|_| was_always_wanted).map_or(before, |count| count.min(before));
         *self.known.entry(index) =
-            Some(Topic { name: name.into(), seen, before_first: seen, interest, lacks_last: true });
+            Some(Topic { name: name.into(), seen, excused: 0..seen, interest, lacks_last: true });
         self.len += 1;
         self.unindexed.push(index);
     }
@@ -259,9 +262,13 @@ impl Topics {
     /// front of it. The envelope counts as a sighting, so a jump that is expected ends there, and the next sighting shows the drop.
     pub(super) fn note_dropped_envelope(&mut self, index: u32, before: u64) -> Option<Gap> {
         let topic = self.known.get_mut(index)?.as_mut()?;
-        // Under `keep_latest`, the record that has replaced the topic's first one has come ahead of its name.
-        if before < topic.before_first && topic.interest == Interest::Continuous {
-            return Some((topic.name.clone(), std::mem::replace(&mut topic.before_first, before) - before));
+        // Under `keep_latest`, the record that has replaced this envelope has come ahead of its name, and has excused too much.
+        let wanted_from = before.max(topic.excused.start);
+        if wanted_from < topic.excused.end && topic.interest == Interest::Continuous {
+            return Some((
+                topic.name.clone(),
+                std::mem::replace(&mut topic.excused.end, wanted_from) - wanted_from,
+            ));
         }
         let has_jumped = before > topic.seen;
         topic.lacks_last |= has_jumped;
@@ -418,5 +425,19 @@ mod tests {
         for (at, (before, sighting, confirmed, after, jump)) in cases.into_iter().enumerate() {
             assert_eq!(before.after(sighting, confirmed), (after, jump), "case {at}");
         }
+    }
+
+    #[test]
+    fn a_record_that_is_replaced_behind_the_marker_of_a_returned_filter_is_a_gap() {
+        let mut topics = Topics::default();
+        topics.learn(0, b"t", 0, Continuous, true);
+        topics.note_records(0, 0..2);
+        topics.note_removal(b"t", |_| false);
+        topics.note_addition(b"t", 5);
+        topics.note_confirmed(5);
+        // Records 3 and 4 were not wanted. Record 6 has replaced record 5, whose name follows.
+        assert_eq!(topics.note_records(0, 5..6), (Novelty::New, None));
+        assert_eq!(topics.note_dropped_envelope(0, 4), Some((b"t"[..].into(), 1)));
+        assert_eq!(topics.note_dropped_envelope(0, 4), None);
     }
 }
