@@ -6,7 +6,8 @@ pub(crate) const SHORT_BYTES_MAX: usize = 48;
 /// Returns `one == other`.
 #[inline(always)]
 pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
-    are_short_and_equal(one, other) || one == other
+    // A mismatch must be as cheap as a match, because the filters and the open envelope of a publisher meet many.
+    if (4..=SHORT_BYTES_MAX).contains(&one.len()) { are_short_and_equal(one, other) } else { one == other }
 }
 
 /// Returns whether two strings are equal, and have 4 to 48 bytes. Two or three overlapping loads cover such a string, which costs

@@ -26,9 +26,28 @@ impl Default for RouteHashes {
     }
 }
 
+impl RouteHashes {
+    /// Returns a hash of `bytes`. Up to 16 take two overlapping loads, and no loop.
+    #[inline]
+    pub(crate) fn of_bytes(&self, bytes: &[u8]) -> u64 {
+        let mut hasher = self.build_hasher();
+        hasher.write_usize(bytes.len());
+        match (bytes.first_chunk(), bytes.last_chunk()) {
+            (Some(first), Some(last)) if bytes.len() <= 16 => {
+                hasher.write_u64(u64::from_le_bytes(*first));
+                hasher.write_u64(u64::from_le_bytes(*last));
+            }
+            (Some(_), _) => hasher.write(bytes),
+            _ => hasher.write_u64(word_of(bytes)),
+        }
+        hasher.finish()
+    }
+}
+
 impl BuildHasher for RouteHashes {
     type Hasher = RouteHasher;
 
+    #[inline]
     fn build_hasher(&self) -> RouteHasher {
         RouteHasher { key: self.key, hash: self.key.rotate_left(32) }
     }
@@ -41,15 +60,18 @@ impl Hasher for RouteHasher {
         }
     }
 
+    #[inline]
     fn write_u64(&mut self, word: u64) {
         let product = u128::from(self.hash ^ word) * u128::from(self.key);
         self.hash = product as u64 ^ (product >> 64) as u64;
     }
 
+    #[inline]
     fn write_usize(&mut self, length: usize) {
         self.hash = self.hash.wrapping_add(length as u64);
     }
 
+    #[inline]
     fn finish(&self) -> u64 {
         self.hash
     }

@@ -20,6 +20,7 @@ pub(crate) const fn weigh(messages: usize, bytes: usize) -> usize {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::struct_field_names, reason = "a name ends in its qualifier")]
 pub(crate) struct Bound {
     /// The weight at which a queue is full.
     pub(super) weight_max: usize,

@@ -16,11 +16,6 @@ impl<T: Default> ByTopic<T> {
         self.pages.get(index as usize / PAGE_TOPICS)?.get(index as usize % PAGE_TOPICS)
     }
 
-    #[inline]
-    pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut T> {
-        self.pages.get_mut(index as usize / PAGE_TOPICS)?.get_mut(index as usize % PAGE_TOPICS)
-    }
-
     /// Returns the value of a topic, which begins as the default.
     #[inline]
     pub(crate) fn entry(&mut self, index: u32) -> &mut T {
@@ -39,12 +34,8 @@ impl<T: Default> ByTopic<T> {
             .resize_with(if page == 0 { (at + 1).next_power_of_two() } else { PAGE_TOPICS }, T::default);
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
-        self.pages.iter().flatten()
-    }
-
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.pages.iter_mut().flatten()
+    pub(crate) fn bytes(&self) -> usize {
+        self.pages.iter().map(|page| size_of_val(&page[..])).sum()
     }
 
     pub(crate) fn page_count(&self) -> usize {

@@ -22,6 +22,8 @@ pub(crate) struct LatestBound {
 /// What a feed must know of a record that it keeps.
 pub(crate) trait Record: Default {
     fn topic(&self) -> &[u8];
+    /// Returns the index of its topic, if it is an envelope whose records have numbers.
+    fn topic_index(&self) -> Option<u32>;
     /// Returns the size of the frames that it keeps.
     fn bytes(&self) -> usize;
     /// Returns whether it is a publisher's retained copy of a record that is accounted for.
@@ -191,6 +193,10 @@ pub(super) mod tests {
     impl Record for Quote {
         fn topic(&self) -> &[u8] {
             &self.topic
+        }
+
+        fn topic_index(&self) -> Option<u32> {
+            None
         }
 
         fn bytes(&self) -> usize {

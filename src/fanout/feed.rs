@@ -38,8 +38,8 @@ use super::gaps::{Novelty, Topics};
 use super::publisher_info::PublisherInfo;
 use super::subscription::{Path, RunIx, Settings, Subscription};
 use crate::clock::{WATCH_STEP, WatchTime};
-use crate::wire::agreement::{Format, Numbering};
-use crate::wire::numbered::{self, ChangeId, ChangedCount, Content, EnvelopeError, STATUS_TOPIC};
+use crate::wire::agreement::{Format, Numbering, Terms};
+use crate::wire::numbered::{self, ChangeId, Content, DroppedList, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
 
 /// What a feed needs to know of a ZeroMQ message from its publisher.
@@ -128,6 +128,8 @@ pub(crate) struct Feed<R> {
     numbering: Numbering,
     /// What the publisher is expected to send. The handshake can change that.
     format: Format,
+    /// Whether the publisher retains records, if its handshake has told that.
+    retains: Option<bool>,
     /// Set from the publisher's first valid frame until the host is told of its loss.
     source: Option<Arc<PublisherInfo>>,
     /// The run of the publisher, from its first envelope on.
@@ -145,6 +147,8 @@ pub(crate) struct Feed<R> {
     drain: Option<Drain>,
     /// Whether its last envelope was ignored, because another feed is the active one.
     is_standby: bool,
+    /// When the active feed was last heard, and how many records without a number this one has ignored since.
+    ignored: (WatchTime, u64),
     /// Whether it has taken over, and no counts have shown yet what it ignored before.
     lacks_counts: bool,
     pause: Option<Pause>,
@@ -158,7 +162,9 @@ impl<R: Record> Feed<R> {
             path,
             numbering: settings.numbering,
             format: Format::expected(Numbering::Off, settings.numbering),
+            retains: None,
             has_record: false,
+            ignored: (WatchTime::START, 0),
             source: None,
             run: None,
             has_beacon: false,
@@ -184,16 +190,14 @@ impl<R: Record> Feed<R> {
     }
 
     /// Forgets the publisher, and returns it for the event of its loss.
-    pub(crate) fn end(&mut self, cx: &mut Context<'_>) -> Option<Arc<PublisherInfo>> {
-        if let Some(run) = self.run {
-            cx.subscriber.note_lost(run, self.path);
-        }
+    pub(crate) fn take_source(&mut self) -> Option<Arc<PublisherInfo>> {
         self.source.take()
     }
 
     /// Notes what the publisher has said in its handshake, and returns the format that follows.
-    pub(crate) fn meet(&mut self, publisher: Numbering) -> Format {
-        self.format = Format::expected(publisher, self.numbering);
+    pub(crate) fn meet(&mut self, publisher: Terms) -> Format {
+        self.format = Format::expected(publisher.numbering, self.numbering);
+        self.retains = (publisher.numbering != Numbering::Off).then_some(publisher.retains);
         self.format
     }
 
@@ -281,7 +285,7 @@ impl<R: Record> Feed<R> {
             (Format::Classic, ..) => FrameKind::Beacon,
             // An idle connection has nothing else that could show a standby that its turn has come.
             (Format::Agreed, FanoutRecord::Beacon, _) if self.run.is_some() => {
-                FrameKind::Envelope(Content::Changed(&[]))
+                FrameKind::Envelope(Content::Changed(DroppedList::EMPTY))
             }
             // A numbered publisher sends its counts before each beacon, so its run is known by now.
             (_, FanoutRecord::Beacon, _) if self.run.is_some() => FrameKind::Beacon,
@@ -370,24 +374,22 @@ impl<R: Record> Feed<R> {
                 let (novelty, gap) =
                     cx.subscriber.topics_with(run, topic, name, first).note_records(topic, first..last);
                 gap.into_iter().for_each(report);
-                if novelty != Novelty::Duplicate {
+                // A second connection that lags brings the last record again, although that is no retained copy.
+                if novelty == Novelty::New || novelty == Novelty::Copy && self.retains != Some(false) {
                     return Step::Deliver(Batch { records: count, last, is_copy: novelty == Novelty::Copy });
                 }
             }
             Content::Unnumbered { count } => {
                 return Step::Deliver(Batch { records: count, last: Batch::UNNUMBERED, is_copy: false });
             }
-            Content::Missed(records) => {
-                (records > 0).then(|| (Arc::default(), records)).into_iter().for_each(report)
-            }
+            Content::Missed(records @ 1..) => report((Arc::default(), records)),
             // After a drain has found the end of the stream, counts include records that the host no longer wants.
             Content::Counts { .. } | Content::Changed(_) if self.has_ended() => {}
             Content::Changed(counts) => {
-                let topics = cx.subscriber.topics(run);
-                counts
-                    .iter()
-                    .filter_map(|count| topics.note_changed(ChangedCount::of(*count)))
-                    .for_each(report);
+                for numbered::Dropped { topic, first: count, name } in counts {
+                    let topics = cx.subscriber.topics_with(run, topic, name, count);
+                    topics.note_changed(topic, count).into_iter().for_each(&mut report);
+                }
             }
             Content::Counts { topic, counts } if self.format == Format::Agreed => {
                 if !counts.is_empty() {
@@ -405,7 +407,7 @@ impl<R: Record> Feed<R> {
                     topics.note_dropped_envelope(topic, first).into_iter().for_each(&mut report);
                 }
             }
-            Content::Stopped | Content::Marker(_) => {}
+            Content::Missed(_) | Content::Stopped | Content::Marker(_) => {}
         }
         Step::Nothing
     }
@@ -422,9 +424,14 @@ impl<R: Record> Feed<R> {
     /// Accounts for records that were read, but that the host does not get because the connection has ended. A classic connection
     /// only counts them, and any other reports them as a gap. A retained copy counts as no record.
     #[cold]
-    pub(crate) fn on_dropped(&mut self, cx: &mut Context<'_>, topic: &[u8], records: u32) {
-        if let Some(run) = self.run {
-            cx.subscriber.want_copy(run, topic);
+    pub(crate) fn on_dropped(
+        &mut self,
+        cx: &mut Context<'_>,
+        (topic, index): (&[u8], Option<u32>),
+        records: u32,
+    ) {
+        if let Some((run, index)) = self.run.zip(index) {
+            cx.subscriber.want_copy(run, index);
         }
         if records > 0 && self.source.is_some() {
             cx.effects.push(match self.run {
@@ -455,7 +462,10 @@ impl<R: Record> Feed<R> {
     pub(crate) fn take_latest(&mut self, cx: &mut Context<'_>) -> Option<R> {
         let (record, skipped) = self.conflation()?.take()?;
         if let Some(run) = self.run.filter(|_| skipped > 0 && cx.subscriber.filters().fit(record.topic())) {
-            cx.effects.push(Effect::Gap((cx.subscriber.shared_name(run, record.topic()), skipped)));
+            cx.effects.push(Effect::Gap((
+                cx.subscriber.shared_name(run, record.topic_index(), record.topic()),
+                skipped,
+            )));
         }
         Some(record)
     }
@@ -481,6 +491,20 @@ impl<R: Record> Feed<R> {
         self.is_standby = true;
     }
 
+    /// Notes an envelope that a standby ignores. No count could later reveal its records without a number, so it keeps a tally of those
+    /// that have come since the active feed fell silent.
+    pub(crate) fn note_ignored(&mut self, cx: &mut Context<'_>, content: Content<'_>) {
+        let Some(heard_at) = self.run.and_then(|run| cx.subscriber.heard_at(run)) else { return };
+        let records = match content {
+            _ if heard_at == cx.now => 0,
+            Content::Unnumbered { count } => count.into(),
+            Content::Missed(records) => records,
+            _ => 0,
+        };
+        let earlier = if self.ignored.0 == heard_at { self.ignored.1 } else { 0 };
+        self.ignored = (heard_at, earlier.saturating_add(records));
+    }
+
     /// Makes the active feed a standby, and returns its waiting records. They must move to its successor, or they could reach the host
     /// after newer ones. One of them may have been taken already, and be `held` until the host has got its gap.
     pub(crate) fn step_down(&mut self, held: impl FnOnce() -> Option<R>) -> Option<Conflation<R>> {
@@ -498,7 +522,15 @@ impl<R: Record> Feed<R> {
         if was_standby && cx.is_live && self.has_markers() {
             cx.effects.send_empty_change(ChangeId::REPEAT);
         }
+        // A host that does not know which format it gets must clear its state whenever it loses a publisher.
+        let repeats = self.retains == Some(true) && self.numbering == Numbering::ByAgreement;
+        if let Some(topics) = self.active_topics(cx.subscriber).filter(|_| repeats) {
+            topics.want_all_copies();
+        }
         let gets_counts = previous != self.path && self.ask_for_counts(cx);
+        if let (_, records @ 1..) = std::mem::replace(&mut self.ignored, (WatchTime::START, 0)) {
+            cx.effects.push(Effect::Gap((Arc::default(), records)));
+        }
         if was_standby {
             self.lacks_counts = !gets_counts;
             self.ask_for_new_marker(cx);

@@ -36,17 +36,13 @@ impl Filters {
         self.0.keys().map(Vec::as_slice)
     }
 
-    /// Returns the stamp of the oldest prefix with which a topic begins.
-    pub(super) fn oldest_match(&self, topic: &[u8]) -> Option<u64> {
+    /// Returns the stamp and the length of the oldest prefix with which a topic begins.
+    pub(super) fn oldest_match(&self, topic: &[u8]) -> Option<(u64, usize)> {
         if self.0.len() <= FEW {
-            return self
-                .0
-                .iter()
-                .filter(|(prefix, _)| topic.starts_with(prefix))
-                .map(|(_, added)| *added)
-                .min();
+            let matching = self.0.iter().filter(|(prefix, _)| topic.starts_with(prefix));
+            return matching.map(|(prefix, added)| (*added, prefix.len())).min();
         }
-        (0..=topic.len()).filter_map(|length| self.0.get(&topic[..length]).copied()).min()
+        (0..=topic.len()).filter_map(|length| Some((*self.0.get(&topic[..length])?, length))).min()
     }
 
     /// Returns whether a topic begins with one of the prefixes.

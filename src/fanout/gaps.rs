@@ -20,22 +20,18 @@
 //! publisher with markers confirms the new filter, so the first record or count behind that marker is exact. With any
 //! other publisher, [`COUNTS_IN_DOUBT`] counts must pass.
 
-use std::collections::BTreeMap;
-use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::by_topic::ByTopic;
+use super::filters::Filters;
+use super::known::{Known, Slot};
 use crate::collections::bytes::are_equal;
-use crate::wire::numbered::{COUNTS_MAX, ChangedCount};
+use crate::wire::numbered::COUNTS_MAX;
 
 /// A publisher that confirms no filter has a new one by its second count afterwards, at least 5 s later. The first count
 /// may have crossed the filter, so with fewer, the expected jump could be reported as a gap. With more, a real gap could
 /// pass for that jump for longer.
 const COUNTS_IN_DOUBT: u8 = 2;
-/// How many new topics each search by name adds to the index. More would lengthen a change of filters. With fewer, more changes would
-/// have to scan the rest.
-const INDEXED_PER_SEARCH: usize = 1_024;
 
 /// Records of a topic that never arrived.
 pub(crate) type Gap = (Arc<[u8]>, u64);
@@ -126,9 +122,10 @@ impl Interest {
         match (self, sighting) {
             (Self::Continuous | Self::Unchecked, _) => (Self::Continuous, Jump::Gap),
             (Self::Removed { .. }, Sighting::Record { .. }) => (self, Jump::Expected),
-            (Self::Removed { .. }, Sighting::Count | Sighting::ChangedCount) => (self, Jump::Unfinished),
             (Self::Returning { filter, .. }, _) if filter <= confirmed => (Self::Continuous, Jump::Expected),
-            (Self::Returning { .. }, Sighting::ChangedCount) => (self, Jump::Unfinished),
+            (Self::Removed { .. }, _) | (Self::Returning { .. }, Sighting::ChangedCount) => {
+                (self, Jump::Unfinished)
+            }
             (Self::Returning { jumps: 1, .. }, Sighting::Record { has_jumped: true })
             | (Self::Returning { counts_left: 1, .. }, Sighting::Count) => (Self::Continuous, Jump::Expected),
             (Self::Returning { jumps, filter, counts_left }, Sighting::Record { has_jumped }) => (
@@ -144,7 +141,6 @@ impl Interest {
 
 #[derive(Debug)]
 struct Topic {
-    name: Arc<[u8]>,
     /// How many records the topic has had, as far as they were delivered, reported or not wanted.
     seen: u64,
     /// Those that were passed over before the first record, or before the first behind the marker of a filter that has come back.
@@ -155,9 +151,9 @@ struct Topic {
 }
 
 impl Topic {
-    /// Advances to a sighting which shows that the topic has had `count` records. Returns the gap before that.
+    /// Advances to a sighting which shows that the topic has had `count` records. Returns how many of those are a gap.
     #[inline(always)]
-    fn advance(&mut self, sighting: Sighting, count: u64, confirmed: u64) -> Option<Gap> {
+    fn advance(&mut self, sighting: Sighting, count: u64, confirmed: u64) -> u64 {
         let missed = count.saturating_sub(self.seen);
         let (interest, jump) = self.interest.after(sighting, confirmed);
         if missed > 0 && matches!(self.interest, Interest::Returning { filter, .. } if filter <= confirmed) {
@@ -167,7 +163,7 @@ impl Topic {
         if jump != Jump::Unfinished {
             self.seen += missed;
         }
-        (missed > 0 && jump == Jump::Gap).then(|| (self.name.clone(), missed))
+        if jump == Jump::Gap { missed } else { 0 }
     }
 }
 
@@ -175,14 +171,7 @@ impl Topic {
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     /// A topic is known from its first record on, or from when its publisher names it in place of a dropped one.
-    known: ByTopic<Option<Topic>>,
-    len: usize,
-    /// The index of each known topic but the `unindexed` ones, so that a filter finds its topics.
-    indexes: BTreeMap<Arc<[u8]>, u32>,
-    /// The newest topics. Only a search indexes them, because that costs more than a record, and most subscribers never search.
-    unindexed: Vec<u32>,
-    /// Whether a faulty publisher has given one name two indexes. Changes of filters then reach only the later one.
-    has_aliases: bool,
+    known: Known<Topic>,
     /// The first count of each topic, or `u64::MAX`. It shows whether records were lost before the first that arrives.
     first_counts: Vec<u64>,
     /// The index from which on all topics have begun since the first counts.
@@ -192,58 +181,58 @@ pub(crate) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn len(&self) -> usize {
-        self.len
+    /// Returns about how much memory they take.
+    pub(super) fn bytes(&self) -> usize {
+        self.known.bytes() + size_of_val(&self.first_counts[..])
     }
 
     #[inline]
     pub(super) fn knows(&self, index: u32) -> bool {
-        self.known.get(index).is_some_and(Option::is_some)
+        self.known.slot(index).is_some()
     }
 
     /// Adds a topic whose first record has arrived, behind `before` that have not. Those are a gap only if the topic
-    /// `was_always_wanted`, and as far as they have followed its first count.
+    /// `was_always_wanted`, and as far as they have followed its first count. A filter of `filter_bytes` matches it, if any does.
     pub(super) fn learn(
         &mut self,
-        index: u32,
-        name: &[u8],
+        (index, name): (u32, &[u8]),
         before: u64,
-        interest: Interest,
+        (filter_bytes, interest): (Option<usize>, Interest),
         was_always_wanted: bool,
     ) {
         let at = index as usize;
         let first_count =
             self.first_counts.get(at).copied().or(self.new_from.filter(|new| at >= *new).map(|_| 0));
         let seen = first_count.filter(|_| was_always_wanted).map_or(before, |count| count.min(before));
-        *self.known.entry(index) =
-            Some(Topic { name: name.into(), seen, excused: 0..seen, interest, lacks_last: true });
-        self.len += 1;
-        self.unindexed.push(index);
+        self.known.add(
+            index,
+            name,
+            filter_bytes,
+            Topic { seen, excused: 0..seen, interest, lacks_last: true },
+        );
     }
 
-    /// Returns whether the record that follows `before` others is the expected one of a topic that a filter matches.
-    /// [`Self::note_records`] would then find it new, and find no gap.
+    /// Returns the topic of a record that follows `before` others, if a filter matches it and it expects that record.
+    /// [`Self::note_records`] would then find the record new, and find no gap.
     #[inline(always)]
-    pub(crate) fn expects(&self, index: u32, name: &[u8], before: u64) -> bool {
-        let Some(Some(topic)) = self.known.get(index) else { return false };
-        topic.seen == before
-            && topic.interest == Interest::Continuous
-            && are_equal(&topic.name, name)
-            && !self.has_aliases
+    pub(crate) fn expecting(&mut self, index: u32, name: &[u8], before: u64) -> Option<Expecting<'_>> {
+        let slot = self.known.slot(index)?;
+        let has_name = are_equal(self.known.name(slot), name);
+        let topic = self.known.value(slot);
+        (has_name && topic.seen == before && matches!(topic.interest, Interest::Continuous))
+            .then_some(Expecting(topic))
     }
 
-    /// Notes the record that a topic [expects](Self::expects).
     #[inline(always)]
-    pub(crate) fn note_expected(&mut self, index: u32) {
-        if let Some(Some(topic)) = self.known.get_mut(index) {
-            (topic.seen, topic.lacks_last) = (topic.seen + 1, false);
-        }
+    fn gap(&mut self, slot: Slot, missed: u64) -> Option<Gap> {
+        (missed > 0).then(|| (self.known.shared_name(slot), missed))
     }
 
     /// Notes the records of one envelope of a known topic. Returns what they are, and the gap before them.
     #[inline(always)]
     pub(crate) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (Novelty, Option<Gap>) {
-        let Some(Some(topic)) = self.known.get_mut(index) else { return (Novelty::Duplicate, None) };
+        let Some(slot) = self.known.slot(index) else { return (Novelty::Duplicate, None) };
+        let topic = self.known.value(slot);
         let novelty = if numbers.start >= topic.seen {
             Novelty::New
         } else if topic.lacks_last && numbers == (topic.seen - 1..topic.seen) {
@@ -252,27 +241,27 @@ impl Topics {
             return (Novelty::Duplicate, None);
         };
         let sighting = Sighting::Record { has_jumped: numbers.start > topic.seen };
-        let gap = topic.advance(sighting, numbers.start, self.confirmed);
+        let missed = topic.advance(sighting, numbers.start, self.confirmed);
         topic.seen = numbers.end;
         topic.lacks_last = matches!(topic.interest, Interest::Removed { .. });
-        (novelty, gap)
+        (novelty, self.gap(slot, missed))
     }
 
     /// Notes that the publisher has dropped the envelope of a known topic that follows `before` records, and returns the gap in
     /// front of it. The envelope counts as a sighting, so a jump that is expected ends there, and the next sighting shows the drop.
     pub(super) fn note_dropped_envelope(&mut self, index: u32, before: u64) -> Option<Gap> {
-        let topic = self.known.get_mut(index)?.as_mut()?;
-        // Under `keep_latest`, the record that has replaced this envelope has come ahead of its name, and has excused too much.
+        let slot = self.known.slot(index)?;
+        let topic = self.known.value(slot);
         let wanted_from = before.max(topic.excused.start);
-        if wanted_from < topic.excused.end && topic.interest == Interest::Continuous {
-            return Some((
-                topic.name.clone(),
-                std::mem::replace(&mut topic.excused.end, wanted_from) - wanted_from,
-            ));
-        }
-        let has_jumped = before > topic.seen;
-        topic.lacks_last |= has_jumped;
-        topic.advance(Sighting::Record { has_jumped }, before, self.confirmed)
+        let missed = if wanted_from < topic.excused.end && topic.interest == Interest::Continuous {
+            // Under `keep_latest`, the record that has replaced this envelope has come ahead of its name, and has excused too much.
+            std::mem::replace(&mut topic.excused.end, wanted_from) - wanted_from
+        } else {
+            let has_jumped = before > topic.seen;
+            topic.lacks_last |= has_jumped;
+            topic.advance(Sighting::Record { has_jumped }, before, self.confirmed)
+        };
+        self.gap(slot, missed)
     }
 
     /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this
@@ -302,47 +291,53 @@ impl Topics {
     }
 
     /// Notes a count of an agreed connection, and returns the gap that it shows.
-    pub(super) fn note_changed(&mut self, ChangedCount { topic, count }: ChangedCount) -> Option<Gap> {
-        self.note_count(topic, count, Sighting::ChangedCount)
+    pub(super) fn note_changed(&mut self, index: u32, count: u64) -> Option<Gap> {
+        self.note_count(index, count, Sighting::ChangedCount)
     }
 
     #[inline]
     fn note_count(&mut self, index: u32, count: u64, sighting: Sighting) -> Option<Gap> {
-        let topic = self.known.get_mut(index)?.as_mut()?;
+        let slot = self.known.slot(index)?;
+        let topic = self.known.value(slot);
         topic.lacks_last |= count > topic.seen;
-        topic.advance(sighting, count, self.confirmed)
+        let missed = topic.advance(sighting, count, self.confirmed);
+        self.gap(slot, missed)
     }
 
     /// Notes that the last records of a topic were read, and did not reach the host.
-    pub(super) fn note_dropped(&mut self, name: &[u8]) {
-        if let Some(topic) = self.find(name) {
-            topic.lacks_last = true;
+    pub(super) fn note_dropped(&mut self, index: u32) {
+        if let Some(slot) = self.known.slot(index) {
+            self.known.value(slot).lacks_last = true;
         }
     }
 
     /// Lets the retained copy of each topic's last record reach the host once more.
     pub(super) fn want_all_copies(&mut self) {
-        self.known.values_mut().flatten().for_each(|topic| topic.lacks_last = true);
+        self.known.values().for_each(|topic| topic.lacks_last = true);
     }
 
     /// Returns the shared name of a known topic.
-    pub(super) fn name(&mut self, name: &[u8]) -> Option<Arc<[u8]>> {
-        self.find(name).map(|topic| topic.name.clone())
+    pub(super) fn name(&mut self, index: u32) -> Option<Arc<[u8]>> {
+        self.known.slot(index).map(|slot| self.known.shared_name(slot))
     }
 
     /// Notes that the host has added the filter `prefix`, with this stamp.
     pub(super) fn note_addition(&mut self, prefix: &[u8], stamp: u64) {
-        self.visit(prefix, |topic| topic.interest = topic.interest.after_addition(stamp));
+        self.known.add_filter(prefix, |topic| topic.interest = topic.interest.after_addition(stamp));
     }
 
-    /// Notes that the host has removed the filter `prefix`. `is_wanted` tells which topics match another filter.
-    pub(super) fn note_removal(&mut self, prefix: &[u8], is_wanted: impl Fn(&[u8]) -> bool) {
-        self.visit(prefix, |topic| {
-            if !is_wanted(&topic.name) {
-                topic.interest = topic.interest.after_removal();
-                topic.lacks_last = true;
-            }
+    /// Notes that the host has removed the filter `prefix`, and has the `others` left.
+    pub(super) fn note_removal(&mut self, prefix: &[u8], others: &Filters) {
+        let other =
+            |name: &[u8]| others.fit(name).then(|| others.oldest_match(name))?.map(|(_, bytes)| bytes);
+        self.known.remove_filter(prefix, other, |topic| {
+            topic.interest = topic.interest.after_removal();
+            topic.lacks_last = true;
         });
+    }
+
+    pub(super) fn confirmed(&self) -> u64 {
+        self.confirmed
     }
 
     /// Notes that all further records and counts are from after the publisher got the filters up to this stamp.
@@ -352,44 +347,24 @@ impl Topics {
 
     /// Notes that the publisher has the filters back that a drain had cancelled.
     pub(super) fn note_resumed(&mut self) {
-        for topic in self.known.values_mut().flatten().filter(|it| it.interest == Interest::Continuous) {
+        for topic in self.known.values().filter(|it| it.interest == Interest::Continuous) {
             topic.interest = Interest::Unchecked;
         }
     }
 
     /// Returns whether a topic may have a gap from an earlier drain that nothing has shown yet.
-    pub(super) fn has_unchecked(&self) -> bool {
-        self.known.values().flatten().any(|topic| topic.interest == Interest::Unchecked)
+    pub(super) fn has_unchecked(&mut self) -> bool {
+        self.known.values().any(|topic| topic.interest == Interest::Unchecked)
     }
+}
 
-    fn index_some(&mut self) {
-        for index in self.unindexed.drain(self.unindexed.len().saturating_sub(INDEXED_PER_SEARCH)..) {
-            if let Some(Some(topic)) = self.known.get(index) {
-                self.has_aliases |= self.indexes.insert(topic.name.clone(), index).is_some();
-            }
-        }
-    }
+/// A topic that [expects](Topics::expecting) a record.
+pub(crate) struct Expecting<'a>(&'a mut Topic);
 
-    fn find(&mut self, name: &[u8]) -> Option<&mut Topic> {
-        self.index_some();
-        let has_name =
-            |index: &&u32| matches!(self.known.get(**index), Some(Some(topic)) if *topic.name == *name);
-        let index = *self.indexes.get(name).or_else(|| self.unindexed.iter().rfind(has_name))?;
-        self.known.get_mut(index)?.as_mut()
-    }
-
-    /// Calls `change` with each known topic that begins with `prefix`.
-    fn visit(&mut self, prefix: &[u8], mut change: impl FnMut(&mut Topic)) {
-        self.index_some();
-        let from_prefix = self.indexes.range::<[u8], _>((Included(prefix), Unbounded));
-        let indexed = from_prefix.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, index)| index);
-        for &index in indexed.chain(&self.unindexed) {
-            if let Some(Some(topic)) = self.known.get_mut(index)
-                && topic.name.starts_with(prefix)
-            {
-                change(topic);
-            }
-        }
+impl Expecting<'_> {
+    #[inline(always)]
+    pub(crate) fn note_record(self) {
+        (self.0.seen, self.0.lacks_last) = (self.0.seen + 1, false);
     }
 }
 
@@ -430,9 +405,9 @@ mod tests {
     #[test]
     fn a_record_that_is_replaced_behind_the_marker_of_a_returned_filter_is_a_gap() {
         let mut topics = Topics::default();
-        topics.learn(0, b"t", 0, Continuous, true);
+        topics.learn((0, b"t"), 0, (Some(1), Continuous), true);
         topics.note_records(0, 0..2);
-        topics.note_removal(b"t", |_| false);
+        topics.note_removal(b"t", &Filters::new(Vec::new()));
         topics.note_addition(b"t", 5);
         topics.note_confirmed(5);
         // Records 3 and 4 were not wanted. Record 6 has replaced record 5, whose name follows.

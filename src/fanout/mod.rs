@@ -11,6 +11,7 @@
 //! | `feed` | one connection: checks its frames, follows its markers, and drains it |
 //! | `effects` | what a feed asks the engine to do |
 //! | `gaps` | follows the sequence numbers of each topic |
+//! | `known` | the names of those topics, listed by their filters |
 //! | `conflation` | keeps the newest record of each topic under `keep_latest` |
 //! | `pacing` | decides when that is delivered |
 //! | `publisher_info` | the host's view of a publisher |
@@ -43,6 +44,7 @@ mod effects;
 mod feed;
 mod filters;
 mod gaps;
+mod known;
 mod losses;
 mod pacing;
 mod pages;

@@ -113,6 +113,15 @@ impl Queue {
         self.entries.keys().len() - self.entries.sums().losses
     }
 
+    pub(crate) fn records(&self) -> u64 {
+        self.entries.sums().records
+    }
+
+    /// Returns how many records and control messages it holds.
+    pub(crate) fn waiting(&self) -> usize {
+        self.len() + self.entries.sums().joined
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.keys().is_empty()

@@ -43,6 +43,10 @@ impl Recount {
         self.pass.is_some()
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.pass.is_some_and(|pass| pass.is_full)
+    }
+
     /// Returns whether the subscriber lacks any count.
     #[inline]
     pub(crate) fn is_owed(&self) -> bool {
@@ -61,13 +65,19 @@ impl Recount {
         (self.pass, self.has_drops) = (Some(Pass { next_topic: 0, is_full: true }), false);
     }
 
-    /// Takes one step of the pass, and calls `send` with each topic whose count is due. The publisher has this many `topics`, and the
+    /// Takes one step of the pass, and calls `send` with each topic whose count is due, until that returns false. The publisher has this many `topics`, and the
     /// subscriber `wants` some.
-    pub(crate) fn step(&mut self, topics: usize, wants: impl Fn(u32) -> bool, mut send: impl FnMut(u32)) {
+    pub(crate) fn step(
+        &mut self,
+        topics: usize,
+        wants: impl Fn(u32) -> bool,
+        mut send: impl FnMut(u32) -> bool,
+    ) {
         let Some(Pass { next_topic: mut topic, is_full }) = self.pass else { return };
         let end = if is_full { topics } else { topics.min(64 * self.dropped.len()) };
+        let mut has_room = true;
         for _ in 0..VISITS_MAX {
-            if topic >= end {
+            if topic >= end || !has_room {
                 break;
             }
             let bits = self.dropped.get(topic / 64).map_or(0, |word| word >> (topic % 64));
@@ -75,7 +85,7 @@ impl Recount {
                 self.dropped[topic / 64] &= !(1 << (topic % 64));
             }
             if bits & 1 == 1 || is_full && wants(topic as u32) {
-                send(topic as u32);
+                has_room = send(topic as u32);
             }
             topic = match bits >> 1 {
                 _ if is_full => topic + 1,
@@ -107,6 +117,7 @@ mod tests {
                         recount.begin();
                         recount.step(topics, wants, |topic| {
                             assert!(owed.remove(&topic) || was_full && wants(topic));
+                            !topic.is_multiple_of(1_000)
                         });
                     }
                     10 if !was_full => {

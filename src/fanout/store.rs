@@ -156,6 +156,21 @@ impl Store {
         self.adopt(message, EntryKind::Retained)
     }
 
+    /// Stores a retained record in another form, like [`Store::retain`].
+    pub(crate) fn retain_converted(&mut self, message: Vec<u8>, Version { slot, serial }: Version) -> u32 {
+        let key = self.retain(message);
+        let stored = &mut self.messages[key as usize];
+        (stored.slot, stored.serial) = (slot, serial);
+        key
+    }
+
+    /// Returns whether a key, which may have been freed since, is still that of this version's converted copy.
+    pub(crate) fn is_converted(&self, key: u32, version: Version) -> bool {
+        self.messages
+            .get(key as usize)
+            .is_some_and(|it| it.kind == EntryKind::Retained && it.serial == version.serial)
+    }
+
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: EntryKind) -> u32 {
         let (bytes, records) = (Place::Own(bytes), u32::from(kind == EntryKind::Retained));
         self.add(Stored {
@@ -247,7 +262,7 @@ impl Store {
     }
 
     #[inline]
-    pub(super) fn add_reference(&mut self, key: u32) {
+    pub(crate) fn add_reference(&mut self, key: u32) {
         self.messages[key as usize].references += 1;
     }
 
@@ -281,6 +296,8 @@ impl Store {
                 bytes = bytes.saturating_sub(weigh(1, self.bytes(key)));
                 self.release(key, pool);
             } else {
+                // Like a `Block`, it shrinks first. Otherwise glibc would keep the memory of all further lists of this size.
+                entries.shrink_to(1);
                 self.abandoned.pop();
             }
         }

@@ -16,12 +16,12 @@ use crate::clock::WatchTime;
 use crate::collections::slots::Key;
 use crate::collections::worklist::ScanEnd;
 use crate::wire::agreement::Numbering;
-use crate::wire::numbered::TOPICS_MAX;
 
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
-/// The most topics of those runs together. Otherwise a publisher with unique topics would cost more memory with each restart.
-const ABSENT_TOPICS_MAX: usize = TOPICS_MAX - 1;
+/// The most memory of those runs together. With more, a publisher with unique topics would cost more after its restarts. With less,
+/// the restart of one publisher would sooner hide the gaps of others that are away.
+const ABSENT_BYTES_MAX: usize = 8 << 20;
 /// A second path to a publisher takes over if the first has brought nothing for this watched time. A working path brings
 /// a beacon every 5 s, so with less, the paths of a quiet channel would keep changing roles. With more, records would be
 /// ignored for longer.
@@ -104,8 +104,6 @@ struct Run {
     heard_at: WatchTime,
     /// The stamp of its first feed. The publisher knew all older filters before it sent any count.
     first_stamp: u64,
-    /// The stamp at which the host has lost the active feed.
-    lost_at: Option<u64>,
     topics: Topics,
 }
 
@@ -169,14 +167,7 @@ impl Subscription {
     ) -> Option<Path> {
         let at = self.index_of(id).unwrap_or_else(|| {
             self.add_run(
-                Run {
-                    id,
-                    path,
-                    heard_at: now,
-                    first_stamp: path.stamp,
-                    lost_at: None,
-                    topics: Topics::default(),
-                },
+                Run { id, path, heard_at: now, first_stamp: path.stamp, topics: Topics::default() },
                 &is_up,
             )
         });
@@ -186,13 +177,6 @@ impl Subscription {
         }
         run.heard_at = now;
         run.topics.note_confirmed(path.stamp);
-        // A host that cannot tell which kind of publisher it has must clear its state at each loss. A feed that was dialled earlier
-        // could bring the last records again, although they are not retained.
-        if run.lost_at.take().is_some_and(|stamp| stamp < path.stamp)
-            && self.settings.numbering == Numbering::ByAgreement
-        {
-            run.topics.want_all_copies();
-        }
         Some(std::mem::replace(&mut run.path, path))
     }
 
@@ -207,22 +191,15 @@ impl Subscription {
         self.runs.binary_search_by_key(&run, |it| it.id).ok()
     }
 
-    /// Notes that the host is told of the loss of a feed.
-    pub(super) fn note_lost(&mut self, run: u64, path: Path) {
-        if let Some(RunIx(at)) = self.index_on(run, path) {
-            self.runs[at].lost_at = Some(self.next_stamp());
-        }
-    }
-
     /// Adds a run, and returns its index. While the runs without a connection are too many or too large, forgets the longest silent one.
     #[cold]
     fn add_run(&mut self, run: Run, is_up: &dyn Fn(Path) -> bool) -> usize {
         loop {
             let absent = || self.runs.iter().enumerate().filter(|(_, it)| !is_up(it.path));
-            let topics: usize = absent().map(|(_, it)| it.topics.len()).sum();
+            let bytes: usize = absent().map(|(_, it)| it.topics.bytes()).sum();
             let oldest = absent().min_by_key(|(_, it)| it.heard_at);
             let Some((oldest, _)) =
-                oldest.filter(|_| absent().count() >= ABSENT_RUNS_MAX || topics > ABSENT_TOPICS_MAX)
+                oldest.filter(|_| absent().count() >= ABSENT_RUNS_MAX || bytes > ABSENT_BYTES_MAX)
             else {
                 break;
             };
@@ -236,6 +213,11 @@ impl Subscription {
     /// Returns the active feed of a run.
     pub(super) fn path_of(&self, run: u64) -> Option<Path> {
         self.index_of(run).map(|at| self.runs[at].path)
+    }
+
+    /// Returns when the active feed of a run has brought its last envelope.
+    pub(super) fn heard_at(&self, run: u64) -> Option<WatchTime> {
+        self.index_of(run).map(|at| self.runs[at].heard_at)
     }
 
     /// Notes the time of a pause, in which a feed was not read. That time is no silence of this feed.
@@ -298,11 +280,8 @@ impl Subscription {
         }
         let in_force = stamp..self.next_stamp();
         self.removed.push_back(RemovedFilter { prefix: prefix.into(), in_force, removed_at: now });
-        // A shorter filter that covers this one keeps all its topics wanted.
-        if !self.filters.fit(prefix) {
-            for run in &mut self.runs {
-                run.topics.note_removal(prefix, |topic| self.filters.fit(topic));
-            }
+        for run in &mut self.runs {
+            run.topics.note_removal(prefix, &self.filters);
         }
         true
     }
@@ -310,15 +289,15 @@ impl Subscription {
     // ---- Topics ----
 
     /// Notes that the host has not got the last record of a topic. After a reconnect, its retained copy is then no duplicate.
-    pub(super) fn want_copy(&mut self, run: u64, name: &[u8]) {
+    pub(super) fn want_copy(&mut self, run: u64, topic: u32) {
         if let Some(at) = self.index_of(run) {
-            self.runs[at].topics.note_dropped(name);
+            self.runs[at].topics.note_dropped(topic);
         }
     }
 
     /// Returns the name of a topic for an event. That allocates only if the run does not know the topic.
-    pub(super) fn shared_name(&mut self, run: u64, name: &[u8]) -> Arc<[u8]> {
-        self.index_of(run).and_then(|at| self.runs[at].topics.name(name)).unwrap_or_else(|| name.into())
+    pub(super) fn shared_name(&mut self, run: u64, topic: Option<u32>, name: &[u8]) -> Arc<[u8]> {
+        self.index_of(run).and_then(|at| self.runs[at].topics.name(topic?)).unwrap_or_else(|| name.into())
     }
 
     #[inline]
@@ -327,8 +306,8 @@ impl Subscription {
     }
 
     /// Returns the topics of a run, among them one whose envelope has arrived behind `before` records.
-    #[inline]
-    pub(super) fn topics_with(&mut self, run: RunIx, topic: u32, name: &[u8], before: u64) -> &mut Topics {
+    #[inline(always)]
+    pub(crate) fn topics_with(&mut self, run: RunIx, topic: u32, name: &[u8], before: u64) -> &mut Topics {
         if !self.topics(run).knows(topic) {
             self.learn_topic(run, topic, name, before);
         }
@@ -340,24 +319,34 @@ impl Subscription {
     #[cold]
     fn learn_topic(&mut self, RunIx(at): RunIx, topic: u32, name: &[u8], before: u64) {
         let Run { heard_at, first_stamp, .. } = self.runs[at];
-        let filter = self.filters.oldest_match(name);
-        let interest = Interest::at_first_record(filter, self.interruptions(name, filter, heard_at));
+        let (filter, filter_bytes) = self.filters.oldest_match(name).unzip();
+        let interest = Interest::at_first_record(
+            filter,
+            self.interruptions(name, filter, self.runs[at].topics.confirmed(), heard_at),
+        );
         let was_always_wanted = filter.is_some_and(|stamp| stamp < first_stamp);
-        self.runs[at].topics.learn(topic, name, before, interest, was_always_wanted);
+        self.runs[at].topics.learn((topic, name), before, (filter_bytes, interest), was_always_wanted);
     }
 
     /// Returns how often a recent removal has left a topic without any filter. `filter` is the stamp of the oldest one
     /// that matches now. With the filters `EUR` and `EUR/USD`, removing the first is no interruption for `EUR/USD`.
-    fn interruptions(&self, name: &[u8], filter: Option<u64>, now: WatchTime) -> u32 {
+    fn interruptions(&self, name: &[u8], filter: Option<u64>, confirmed: u64, now: WatchTime) -> u32 {
         let recent = self.removed.iter().rev().take_while(|it| now.since(it.removed_at) < REMOVED_TIMEOUT);
         // Going back in time, this is when the oldest of the filters was added that have outlasted the removal at hand.
         let mut matched_since = filter.unwrap_or(u64::MAX);
         let mut interruptions = 0;
+        // After more removals than are remembered, any filter that is newer than the oldest of them may have come back.
+        let oldest = self
+            .removed
+            .front()
+            .filter(|it| self.removed.len() == REMOVED_MAX && now.since(it.removed_at) < REMOVED_TIMEOUT);
+        let may_be_back =
+            oldest.zip(filter).is_some_and(|(oldest, stamp)| stamp > oldest.in_force.end.max(confirmed));
         for removed in recent.filter(|it| name.starts_with(&it.prefix)) {
             interruptions += u32::from(removed.in_force.end < matched_since);
             matched_since = matched_since.min(removed.in_force.start);
         }
-        interruptions
+        interruptions.max(may_be_back.into())
     }
 }
 
@@ -401,8 +390,9 @@ mod tests {
     fn only_a_recent_removal_that_has_left_a_topic_without_a_filter_interrupts_it() {
         let mut subscriber = numbered(&["EUR", "EUR/USD"]);
         assert!(subscriber.remove_filter(b"EUR", at(0)) && subscriber.add_filter(b"EUR"));
-        let interruptions =
-            |name, now| subscriber.interruptions(name, subscriber.filters.oldest_match(name), at(now));
+        let interruptions = |name, now| {
+            subscriber.interruptions(name, subscriber.filters.oldest_match(name).unzip().0, 0, at(now))
+        };
         assert_eq!(
             [interruptions(b"EUR/USD", 1), interruptions(b"EUR/GBP", 9), interruptions(b"EUR/GBP", 10)],
             [0, 1, 0]

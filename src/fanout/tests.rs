@@ -278,7 +278,6 @@ impl Scene {
                 let bytes = Self::draw_record(dice);
                 let key = self.store.retain(bytes.clone());
                 self.queue.push_replayed(key, &mut self.store);
-                self.store.release(key, &mut self.pool);
                 if self.model.round.is_empty() {
                     let Model { bound, unread, .. } = self.model;
                     self.model.is_round_large = unread < bound / 8 && self.model.is_overloaded();

@@ -3,8 +3,6 @@
 //! Every default publisher has this table, even one that puts a unique id into each topic. So the table is bounded, a new topic
 //! allocates nothing of its own, and a topic that finds no room is only left without numbers. A topic takes its name and 32 bytes.
 
-use std::hash::BuildHasher;
-
 use crate::collections::bytes::are_equal;
 use crate::collections::route_hash::RouteHashes;
 use crate::wire::numbered::{COUNTS_MAX, Sequence, Source, TOPIC_BYTES_MAX, TOPICS_MAX};
@@ -13,6 +11,9 @@ use crate::wire::numbered::{COUNTS_MAX, Sequence, Source, TOPIC_BYTES_MAX, TOPIC
 const INDEX_MASK: u32 = 2 * TOPICS_MAX as u32 - 1;
 const EMPTY: u32 = 0;
 const SLOTS_MIN: usize = 8;
+/// How many topics the hash table takes that grows. With more, its last rehash would be a longer step. With fewer, more publishers would
+/// need the large one.
+const EARLY_TOPICS: usize = 4_096;
 
 const _: () = assert!(TOPICS_MAX.is_power_of_two() && TOPICS_MAX * TOPIC_BYTES_MAX <= u32::MAX as usize);
 
@@ -33,15 +34,18 @@ pub(crate) struct TopicTable {
     entries: Vec<TopicEntry>,
     /// The names, back to back.
     names: Vec<u8>,
-    /// A hash table with linear probing, at most half full. The standard one would own a copy of each name.
-    slots: Vec<u32>,
+    /// Two hash tables with linear probing, each at most half full. The standard one would own a copy of each name, and stop a call for
+    /// milliseconds to grow. The first grows while it is small. The second is empty until that is full, and then has room for all
+    /// further topics, in memory that the system provides only as it is used.
+    early: Vec<u32>,
+    later: Vec<u32>,
     hashes: RouteHashes,
 }
 
 impl TopicTable {
     pub(crate) fn new(source: Source) -> Self {
-        let (slots, hashes) = (vec![EMPTY; SLOTS_MIN], RouteHashes::default());
-        Self { source, entries: Vec::new(), names: Vec::new(), slots, hashes }
+        let (early, hashes) = (vec![EMPTY; SLOTS_MIN], RouteHashes::default());
+        Self { source, entries: Vec::new(), names: Vec::new(), early, later: Vec::new(), hashes }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -64,15 +68,15 @@ impl TopicTable {
     }
 
     /// Returns the index of a topic, and adds the topic if it is new. Returns `None` if it is too long, or one too many.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn index_of(&mut self, topic: &[u8]) -> Option<u32> {
-        let hash = self.hashes.hash_one(topic);
+        let hash = self.hashes.of_bytes(topic);
         self.find(topic, hash).or_else(|| self.has_room_for(topic).then(|| self.add(topic, hash)))
     }
 
     /// Returns the sequence number of a topic's last record, or `None` if the topic gets no numbers.
     pub(crate) fn last_sequence(&self, topic: &[u8]) -> Option<Sequence> {
-        let known = self.find(topic, self.hashes.hash_one(topic)).map(|index| self.count(index));
+        let known = self.find(topic, self.hashes.of_bytes(topic)).map(|index| self.count(index));
         let number = known.or(self.has_room_for(topic).then_some(0))?;
         Some(Sequence { run: self.source.run, number })
     }
@@ -81,11 +85,19 @@ impl TopicTable {
         self.len() < TOPICS_MAX && topic.len() <= TOPIC_BYTES_MAX
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, topic: &[u8], hash: u64) -> Option<u32> {
+        match self.find_in(&self.early, topic, hash) {
+            None if !self.later.is_empty() => self.find_in(&self.later, topic, hash),
+            found => found,
+        }
+    }
+
+    #[inline(always)]
+    fn find_in(&self, slots: &[u32], topic: &[u8], hash: u64) -> Option<u32> {
         let mut at = hash as usize;
         loop {
-            let slot = self.slots[at & (self.slots.len() - 1)];
+            let slot = slots.get(at & slots.len().wrapping_sub(1))?;
             let index = (slot & INDEX_MASK).checked_sub(1)?;
             if slot & !INDEX_MASK == tag_of(hash) && are_equal(self.name(index), topic) {
                 return Some(index);
@@ -94,34 +106,28 @@ impl TopicTable {
         }
     }
 
+    #[inline(never)]
     fn add(&mut self, topic: &[u8], hash: u64) -> u32 {
         let index = self.len() as u32;
-        if 2 * self.len() == self.slots.len() {
+        if self.len() == EARLY_TOPICS {
+            self.later = vec![EMPTY; 2 * TOPICS_MAX];
+        } else if 2 * self.len() == self.early.len() {
             self.grow();
         }
         let (name_at, name_bytes) = (self.names.len() as u32, topic.len() as u8);
         self.entries.push(TopicEntry { count: 0, serial: 0, name_at, name_bytes });
         self.names.extend_from_slice(topic);
-        self.place(index, hash);
+        place(if self.later.is_empty() { &mut self.early } else { &mut self.later }, index, hash);
         index
     }
 
-    /// Grows fourfold, so that the last and longest rehash has a quarter of all topics.
     #[cold]
     fn grow(&mut self) {
-        self.slots = vec![EMPTY; 4 * self.slots.len()];
+        self.early = vec![EMPTY; 4 * self.early.len()];
         for index in 0..self.len() as u32 {
-            self.place(index, self.hashes.hash_one(self.name(index)));
+            let hash = self.hashes.of_bytes(self.name(index));
+            place(&mut self.early, index, hash);
         }
-    }
-
-    fn place(&mut self, index: u32, hash: u64) {
-        let mask = self.slots.len() - 1;
-        let mut at = hash as usize & mask;
-        while self.slots[at] != EMPTY {
-            at = (at + 1) & mask;
-        }
-        self.slots[at] = tag_of(hash) | (index + 1);
     }
 
     /// Returns how many envelopes the counts of all topics take. Even without a topic there is one, because a numbered subscriber takes
@@ -147,6 +153,15 @@ impl TopicTable {
     }
 }
 
+fn place(slots: &mut [u32], index: u32, hash: u64) {
+    let mask = slots.len() - 1;
+    let mut at = hash as usize & mask;
+    while slots[at] != EMPTY {
+        at = (at + 1) & mask;
+    }
+    slots[at] = tag_of(hash) | (index + 1);
+}
+
 #[inline]
 fn tag_of(hash: u64) -> u32 {
     (hash >> 32) as u32 & !INDEX_MASK
@@ -170,6 +185,6 @@ mod tests {
         table.entry(0).count = 5;
         assert_eq!((table.index_of(b"new"), table.last_sequence(b"new")), (None, None));
         assert_eq!(table.last_sequence(b""), Some(Sequence { run: 2, number: 5 }));
-        assert_eq!(table.slots.len(), 2 * TOPICS_MAX);
+        assert_eq!(table.early.len(), 2 * EARLY_TOPICS);
     }
 }

@@ -9,9 +9,9 @@ use std::ops::Add;
 pub struct Backlog {
     /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.
     pub bytes: u64,
-    /// The messages in the queues of publishers. To add up their sizes would take a pass over each queue.
+    /// The records in the queues of publishers, and at least 1 for each that is not empty. To add up their sizes would take a pass over each queue.
     pub published: u64,
-    /// How much of the oldest of those messages is written.
+    /// How much of the oldest messages is written.
     pub published_written: u64,
     /// Those of `bytes` that TCP holds for subscribers on libzmq, or foreign ones. Only a heartbeat or a change of filters
     /// would make such a subscriber reset a closed connection, so the kernel usually delivers them after the process has ended.

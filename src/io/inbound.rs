@@ -11,7 +11,7 @@ use crate::collections::pool::{Pool, ReadBuffer};
 use crate::fanout::{self, Batch};
 use crate::keys::PublicKey;
 use crate::wire::batch::{self, Batched};
-use crate::wire::zmtp;
+use crate::wire::{numbered, zmtp};
 
 /// The most frames of a record that are kept: the head and 255 payload parts (WIRE.md).
 const FRAMES_MAX: usize = 256;
@@ -201,6 +201,11 @@ impl<'a> Received<'a> {
         Self { head, parts, bytes, is_truncated: false }
     }
 
+    /// Returns the index of its topic, if it is a publisher's envelope whose records have numbers.
+    pub(crate) fn topic_index(&self) -> Option<u32> {
+        numbered::place_of(self.parts.get(0)?).map(|place| place.topic)
+    }
+
     /// Returns whether the record is larger than `bytes_max` (0: no limit), or has more frames than any
     /// record may have.
     pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
@@ -212,6 +217,10 @@ impl fanout::Record for Inbound {
     #[inline]
     fn topic(&self) -> &[u8] {
         self.content().head
+    }
+
+    fn topic_index(&self) -> Option<u32> {
+        self.content().topic_index()
     }
 
     fn bytes(&self) -> usize {

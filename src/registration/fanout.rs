@@ -422,7 +422,7 @@ impl Subscriber {
     /// the publisher is lost at once as [`LostReason::Protocol`](crate::LostReason::Protocol). Other
     /// publishers are not affected.
     ///
-    /// A single frame of more than twice the limit costs no memory. The connection ends at the first
+    /// A single frame of more than twice the limit, and more than 32 KiB, costs no memory. The connection ends at the first
     /// bytes of the frame. libzmq gives no reason for that, so there this loss appears as
     /// [`LostReason::Transport`](crate::LostReason::Transport).
     ///

@@ -22,7 +22,7 @@ pub struct SubscriberStatus {
     pub remote: Option<IpAddr>,
     /// The number of its filters, without the one for the beacon.
     pub filters: usize,
-    /// The records that wait, because its socket is full. Consecutive records of one topic can count as one.
+    /// The records and heartbeats that wait, because its socket is full.
     pub queued: usize,
     /// The records that the publisher has dropped for it, because its queue was full, too.
     pub dropped: u64,

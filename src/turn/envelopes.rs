@@ -6,7 +6,7 @@
 //!
 //! This path takes only the record that its topic expects next, or a wanted one without a number, and decides nothing else.
 //! It stops in front of a gap, a
-//! duplicate, a new or unwanted topic, and any other frame, which are all left to `published.rs`.
+//! duplicate, an unwanted topic, and any other frame, which are all left to `published.rs`.
 //!
 //! A handler can pause, drain or close the subscriber, remove a filter, or panic. So each record is checked against the
 //! present state, and is out of the link's input before its handler runs.
@@ -20,7 +20,7 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::agreement::Format;
-use crate::wire::numbered::{Place, Single, Source};
+use crate::wire::numbered::{Place, STATUS_TOPIC, Single, Source, TOPIC_BYTES_MAX};
 use crate::wire::zmtp;
 
 /// What stays the same for all envelopes of a connection.
@@ -94,7 +94,7 @@ impl FastPath {
         })
     }
 
-    /// Takes the next envelope out of the link and out of `input`, and returns it with the name of its topic. Changes
+    /// Takes the next envelope out of the link and out of `input`, and returns it with the name of its topic. Takes
     /// nothing if the envelope needs the general path. A record of `run_bytes` or more does, because the clock must be
     /// read after a large one.
     #[inline(always)]
@@ -107,22 +107,25 @@ impl FastPath {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope)?;
         let connection = sure(core.table.get(self.index))?;
-        let subscription = sure(core.topologies.subscribing(self.topology))?;
         // A drain must see each frame, to know when the stream is quiet.
         let qualifies = connection.may_deliver()
             && !connection.feed_is(Feed::is_draining)
             && name.len() + single.record.parts.len() <= self.bytes_max
-            && (single.record.parts.len() as u64) < run_bytes
-            && match single.place {
-                Some(Place { topic, first }) => subscription.topics(self.run).expects(topic, name, first),
-                None => self.is_agreed && subscription.filters().fit(name),
-            };
-        if !qualifies || !core.io.consume(self.socket, &input[..input.len() - rest.len()]) {
+            && (single.record.parts.len() as u64) < run_bytes;
+        let subscription = sure(core.topologies.subscribing(self.topology)).filter(|_| qualifies)?;
+        let topic = match single.place {
+            Some(Place { topic, first }) if name.len() <= TOPIC_BYTES_MAX && name != STATUS_TOPIC => {
+                Some(subscription.topics_with(self.run, topic, name, first).expecting(topic, name, first)?)
+            }
+            None if self.is_agreed && subscription.filters().fit(name) => None,
+            _ => return None,
+        };
+        if !core.io.consume(self.socket, &input[..input.len() - rest.len()]) {
             return None;
         }
         *input = rest;
-        if let Some(place) = single.place {
-            subscription.topics(self.run).note_expected(place.topic);
+        if let Some(topic) = topic {
+            topic.note_record();
         }
         Some((name, single))
     }

@@ -11,23 +11,35 @@ pub enum Numbering {
     Always,
 }
 
-impl Numbering {
+/// What an end says of itself in the handshake.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Terms {
+    pub numbering: Numbering,
+    /// Whether it is a publisher that retains records.
+    pub retains: bool,
+}
+
+impl Terms {
+    pub(crate) const NONE: Self = Self { numbering: Numbering::Off, retains: false };
+
     /// Returns the value of the property, if it is sent.
     pub(super) fn to_property(self) -> Option<&'static [u8]> {
-        match self {
-            Self::Off => None,
-            Self::ByAgreement => Some(b"1"),
-            Self::Always => Some(b"2"),
-        }
+        let value = match self.numbering {
+            Numbering::Off => return None,
+            Numbering::ByAgreement => b"1R",
+            Numbering::Always => b"2R",
+        };
+        Some(&value[..=usize::from(self.retains)])
     }
 
-    /// A later release may append to the value. Any other value counts as none.
+    /// A later release may append to the value. One with another beginning counts as none.
     pub(super) fn of_property(value: &[u8]) -> Self {
-        match value.first() {
-            Some(b'1') => Self::ByAgreement,
-            Some(b'2') => Self::Always,
-            _ => Self::Off,
-        }
+        let numbering = match value.first() {
+            Some(b'1') => Numbering::ByAgreement,
+            Some(b'2') => Numbering::Always,
+            _ => return Self::NONE,
+        };
+        Self { numbering, retains: value.contains(&b'R') }
     }
 }
 
@@ -66,7 +78,8 @@ impl Format {
 #[cfg(test)]
 mod tests {
     use super::Format::{self, Agreed, Classic, Numbered};
-    use super::Numbering::{self, Always, ByAgreement, Off};
+    use super::Numbering::{Always, ByAgreement, Off};
+    use super::Terms;
 
     #[test]
     fn the_ends_differ_only_if_one_always_numbers_and_the_other_never() {
@@ -91,9 +104,11 @@ mod tests {
 
     #[test]
     fn the_property_is_read_back_and_an_unknown_value_counts_as_none() {
-        for numbering in [Off, ByAgreement, Always] {
-            assert_eq!(Numbering::of_property(numbering.to_property().unwrap_or_default()), numbering);
+        for (numbering, retains) in [(Off, false), (ByAgreement, false), (ByAgreement, true), (Always, true)]
+        {
+            let terms = Terms { numbering, retains };
+            assert_eq!(Terms::of_property(terms.to_property().unwrap_or_default()), terms);
         }
-        assert_eq!([b"1+", b"3+"].map(|value| Numbering::of_property(value)), [ByAgreement, Off]);
+        assert_eq!([b"1+", b"3R"].map(|value| Terms::of_property(value).numbering), [ByAgreement, Off]);
     }
 }

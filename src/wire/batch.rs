@@ -185,6 +185,15 @@ pub fn put(batch: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     }
 }
 
+/// Appends a record without a head, as an envelope has them.
+#[inline(always)]
+pub(crate) fn put_headless(envelope: &mut Vec<u8>, parts: &[&[u8]]) {
+    put_lengths(envelope, 0, parts);
+    for part in parts {
+        envelope.extend_from_slice(part);
+    }
+}
+
 /// Appends a record to a batch that has begun. Unlike [`put`], it writes the head in place.
 #[inline(always)]
 pub(crate) fn put_record(batch: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {

@@ -105,8 +105,8 @@ pub enum Content<'a> {
     Unnumbered {
         count: u32,
     },
-    /// The counts of some topics, each a [`ChangedCount`].
-    Changed(&'a [[u8; 12]]),
+    /// The counts of some topics. Each entry's `first` is how many records its topic has had.
+    Changed(DroppedList<'a>),
     /// The subscriber's queue has dropped this many records without a number.
     Missed(u64),
 }
@@ -122,26 +122,8 @@ impl Content<'_> {
     }
 }
 
-/// How many records one topic has had.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChangedCount {
-    pub topic: u32,
-    pub count: u64,
-}
-
-impl ChangedCount {
-    pub fn of([a, b, c, d, count @ ..]: [u8; 12]) -> Self {
-        Self { topic: u32::from_be_bytes([a, b, c, d]), count: u64::from_be_bytes(count) }
-    }
-
-    /// Adds it to an envelope that [`Source::begin_changed`] has begun.
-    pub fn emit(self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.topic.to_be_bytes());
-        out.extend_from_slice(&self.count.to_be_bytes());
-    }
-}
-
-/// An envelope that the subscriber's queue has dropped, without its records.
+/// An envelope that the subscriber's queue has dropped, without its records. A count has the same form, with the number
+/// that the topic's next envelope will have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dropped<'a> {
     pub(crate) topic: u32,
@@ -154,7 +136,7 @@ impl Dropped<'_> {
     /// Its size without the name.
     pub(crate) const HEAD_BYTES: usize = 13;
 
-    /// Adds it to an envelope that [`Source::begin_dropped`] has begun.
+    /// Adds it to an envelope that [`Source::begin_dropped`] or [`Source::begin_changed`] has begun.
     pub fn emit(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.topic.to_be_bytes());
         out.extend_from_slice(&self.first.to_be_bytes());
@@ -168,6 +150,8 @@ impl Dropped<'_> {
 pub struct DroppedList<'a>(&'a [u8]);
 
 impl DroppedList<'_> {
+    pub(crate) const EMPTY: Self = Self(&[]);
+
     fn is_valid(mut self) -> bool {
         let count = self.by_ref().count();
         count > 0 && self.0.is_empty()
@@ -284,8 +268,8 @@ pub fn parse<'a>(
                 Content::Records { topic: index, first, count: count_records(topic, envelope, bytes_max)? }
             }
             (UNNUMBERED, _) => Content::Unnumbered { count: count_records(topic, envelope, bytes_max)? },
-            (CHANGED, true) if rest.len() % 12 == 0 && envelope.len() <= ENVELOPE_BYTES_MAX => {
-                Content::Changed(rest.as_chunks().0)
+            (CHANGED, true) if envelope.len() <= ENVELOPE_BYTES_MAX && DroppedList(rest).is_valid() => {
+                Content::Changed(DroppedList(rest))
             }
             (MISSED, true) => Content::Missed(u64::from_be_bytes(rest.try_into().ok()?)),
             (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= ENVELOPE_BYTES_MAX => {
@@ -308,16 +292,17 @@ pub fn parse<'a>(
 /// Checks the records of an envelope, and returns how many there are.
 #[inline]
 fn count_records(topic: &[u8], envelope: &[u8], bytes_max: usize) -> Option<u32> {
-    let (mut at, mut count) = (RECORDS_AT, 0);
-    while at < envelope.len() || count == 0 {
-        let fits = |record: &batch::Batched<'_>| {
-            record.head.is_empty()
-                && (bytes_max == 0 || topic.len() + record.parts.len() <= bytes_max)
-                && (count == 0 || envelope.len() <= ENVELOPE_BYTES_MAX)
-        };
-        (at, count) = (batch::cut(envelope, at).filter(fits)?.end, count + 1);
+    let (mut rest, mut count, mut largest) = (envelope.get(RECORDS_AT..)?, 0, 0);
+    while !rest.is_empty() || count == 0 {
+        let (record, next) = batch::cut_single(rest, 0).or_else(|| {
+            let record = batch::cut(rest, 0).filter(|record| record.head.is_empty())?;
+            Some((record, &rest[record.end..]))
+        })?;
+        (rest, count, largest) = (next, count + 1, record.parts.len().max(largest));
     }
-    Some(count)
+    let fits = (bytes_max == 0 || topic.len() + largest <= bytes_max)
+        && (count == 1 || envelope.len() <= ENVELOPE_BYTES_MAX);
+    fits.then_some(count)
 }
 
 /// Returns the place of our own envelope of records, unless they have no numbers.
@@ -358,7 +343,7 @@ impl Source {
     }
 
     /// Begins an envelope of records, which have no numbers without a `place`. [`batch::put`] with an empty head adds each record.
-    #[inline]
+    #[inline(always)]
     pub fn begin_at(self, place: Option<Place>, out: &mut Vec<u8>) {
         let Place { topic, first } = place.unwrap_or(Place { topic: 0, first: 0 });
         let mut head = [0; RECORDS_AT];
@@ -378,7 +363,7 @@ impl Source {
         out.extend(counts.into_iter().flat_map(|count| count.to_be_bytes()));
     }
 
-    /// Begins an envelope. [`ChangedCount::emit`] adds each entry.
+    /// Begins an envelope. [`Dropped::emit`] adds each entry.
     pub fn begin_changed(self, out: &mut Vec<u8>) {
         self.begin(CHANGED, 0, out);
     }

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::agreement::Numbering;
+use super::agreement::Terms;
 
 pub const GREETING_BYTES: usize = 64;
 /// The signature and the major version. A peer that has got these sends its whole greeting.
@@ -130,14 +130,14 @@ pub struct Metadata<'a> {
     /// Whether a subscriber takes the envelopes that name dropped topics.
     pub takes_names: bool,
     /// Whether a publisher or a subscriber numbers its records.
-    pub numbering: Numbering,
+    pub terms: Terms,
 }
 
 /// The property that carries [`Metadata::shared_bytes`].
 const RINGS_PROPERTY: &[u8] = b"X-Wakeful-Rings";
 /// The property that stands for [`Metadata::takes_names`].
 const NAMES_PROPERTY: &[u8] = b"X-Wakeful-Names";
-/// The property that carries [`Metadata::numbering`].
+/// The property that carries [`Metadata::terms`].
 const NUMBERING_PROPERTY: &[u8] = b"X-Wakeful-Numbering";
 
 impl<'a> Metadata<'a> {
@@ -147,7 +147,7 @@ impl<'a> Metadata<'a> {
             identity,
             shared_bytes: None,
             takes_names: false,
-            numbering: Numbering::Off,
+            terms: Terms::NONE,
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a> Metadata<'a> {
             } else if name.eq_ignore_ascii_case(NAMES_PROPERTY) {
                 metadata.takes_names = true;
             } else if name.eq_ignore_ascii_case(NUMBERING_PROPERTY) {
-                metadata.numbering = Numbering::of_property(value);
+                metadata.terms = Terms::of_property(value);
             }
             bytes = rest;
         }
@@ -190,7 +190,7 @@ impl<'a> Metadata<'a> {
         if self.takes_names {
             property(NAMES_PROPERTY, b"1");
         }
-        if let Some(value) = self.numbering.to_property() {
+        if let Some(value) = self.terms.to_property() {
             property(NUMBERING_PROPERTY, value);
         }
     }

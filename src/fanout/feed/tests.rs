@@ -47,7 +47,7 @@ impl Rig {
     /// Makes the publisher ready, which has the subscriber's setting.
     fn connect(&mut self) {
         let (numbering, rig) = (self.subscriber.settings().numbering, self);
-        rig.feed.meet(numbering);
+        rig.feed.meet(Terms { numbering, retains: true });
         if numbering != Numbering::Off {
             rig.marker(ChangeId::FIRST, false);
         }
@@ -69,7 +69,6 @@ impl Rig {
 
     /// Loses the publisher, and dials the same run again.
     fn reconnect(&mut self) {
-        self.call(Feed::end);
         self.lost = Some(self.feed.path);
         self.feed = Feed::new(self.subscriber.new_path(Key::NOTHING), self.subscriber.settings());
         self.connect();
@@ -78,7 +77,7 @@ impl Rig {
     fn changed(&mut self, count: u64) -> Step {
         self.envelope(&STATUS_TOPIC, |out| {
             SOURCE.begin_changed(out);
-            ChangedCount { topic: 0, count }.emit(out);
+            numbered::Dropped { topic: 0, first: count, name: b"A" }.emit(out);
         })
     }
 
@@ -293,7 +292,8 @@ fn a_dropped_record_is_a_gap_or_a_count_and_its_copy_is_wanted() {
     numbered.record(1);
     for rig in [&mut numbered, &mut classic] {
         rig.call(|feed, cx| {
-            [(b"A", 1), (b"A", 0), (b"B", 2)].map(|(topic, records)| feed.on_dropped(cx, topic, records))
+            [(b"A", 1), (b"A", 0), (b"B", 2)]
+                .map(|(topic, records)| feed.on_dropped(cx, (topic, (topic == b"A").then_some(0)), records))
         });
     }
     assert_eq!(numbered.effects(), [gap(1), Effect::Unsubscribed(2)]);

@@ -21,6 +21,8 @@ pub(super) struct Sums {
     pub(super) lossless: usize,
     /// How many of the host's records the messages carry.
     pub(super) records: u64,
+    /// How many of those records share a message with an earlier one.
+    pub(super) joined: usize,
     /// How many entries are losses.
     pub(super) losses: usize,
 }
@@ -29,7 +31,13 @@ impl Sums {
     #[inline]
     fn of(key: u32, store: &Store) -> Self {
         let weight = store.weight(key);
-        let sums = Self { weight, records: store.records(key).into(), ..Self::default() };
+        let records = store.records(key);
+        let sums = Self {
+            weight,
+            records: records.into(),
+            joined: records.saturating_sub(1) as usize,
+            ..Self::default()
+        };
         match store.kind(key) {
             EntryKind::Droppable | EntryKind::Retained => sums,
             EntryKind::Lossless => Self { lossless: weight, ..sums },
@@ -40,21 +48,23 @@ impl Sums {
 
     #[inline]
     fn add(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, losses } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, joined, losses } = Self::of(key, store);
         self.weight += weight;
         self.controls += controls;
         self.lossless += lossless;
         self.records += records;
+        self.joined += joined;
         self.losses += losses;
     }
 
     #[inline]
     fn remove(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records, losses } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, joined, losses } = Self::of(key, store);
         self.weight -= weight;
         self.controls -= controls;
         self.lossless -= lossless;
         self.records -= records;
+        self.joined -= joined;
         self.losses -= losses;
     }
 }
@@ -136,7 +146,9 @@ impl Entries {
             if new != Some(old) {
                 self.sums.remove(old, store);
                 store.release(old, pool);
-                new.into_iter().for_each(|key| self.sums.add(key, store));
+                if let Some(key) = new {
+                    self.sums.add(key, store);
+                }
             }
             if let Some(key) = new {
                 self.keys[free.start] = key;

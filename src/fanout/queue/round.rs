@@ -82,18 +82,13 @@ impl Queue {
             || (messages < ROUND_MESSAGES_MAX && bytes < ROUND_BYTES_MAX)
     }
 
-    /// Appends a retained message, with a reference of its own.
-    pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
-        store.add_reference(key);
-        self.push_in_round(key, store);
-    }
-
     pub(crate) fn push_counts(&mut self, message: Vec<u8>, store: &mut Store) {
         let key = store.adopt(message, EntryKind::Control);
-        self.push_in_round(key, store);
+        self.push_replayed(key, store);
     }
 
-    fn push_in_round(&mut self, key: u32, store: &mut Store) {
+    /// Appends a message of a round, and takes over one reference.
+    pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
         let weight_max = store.bound.weight_max;
         if self.round.messages == 0 {
             let is_overloaded =

@@ -73,7 +73,7 @@ impl Direct {
         own.defers_ready |= stream.may_share(&shared.memory_budget);
         let mut handshake = Handshake::new(own, None);
         if let Some(publisher) = &listener.publisher {
-            handshake.numbering = publisher.numbering;
+            handshake.terms = publisher.terms();
         }
         if let Some(tls) = &listener.tls {
             stream.secure(tls, Side::Listener, TLS_WRITE_BYTES_MAX).ok()?;

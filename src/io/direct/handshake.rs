@@ -18,7 +18,7 @@ use crate::io::socket::{FULL_STATUS, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::SocketKind;
-use crate::wire::agreement::Numbering;
+use crate::wire::agreement::{Numbering, Terms};
 use crate::wire::numbered::joining_filters;
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
@@ -79,7 +79,7 @@ pub struct PeerInfo {
     pub is_xpub: bool,
     /// Whether the peer [takes the names](Metadata::takes_names) of dropped topics.
     pub takes_names: bool,
-    pub numbering: Numbering,
+    pub terms: Terms,
 }
 
 /// One end of a handshake in progress.
@@ -96,7 +96,7 @@ pub struct Handshake {
     /// An identity of any length, which is sent if [`Own::identity`] is `None`.
     pub name: Box<[u8]>,
     /// Whether this end, if it is a publisher or a subscriber, numbers its records.
-    pub(super) numbering: Numbering,
+    pub(super) terms: Terms,
     /// What this end [states](Metadata::shared_bytes) about shared memory.
     pub(super) shared_bytes: Option<u64>,
     /// What the peer has stated, once the handshake is complete.
@@ -113,7 +113,7 @@ impl Handshake {
             greeting,
             filters: Vec::new(),
             name: Box::default(),
-            numbering: Numbering::Off,
+            terms: Terms::NONE,
             shared_bytes: None,
             peer_shared_bytes: None,
         }
@@ -239,7 +239,10 @@ impl Handshake {
             Command::Ready(self.metadata()).emit(out);
         }
         // A subscriber that is always numbered has stored these first. Any other must spare a plain PUB socket them.
-        if !self.own.listens && self.numbering == Numbering::ByAgreement && peer.numbering != Numbering::Off {
+        if !self.own.listens
+            && self.terms.numbering == Numbering::ByAgreement
+            && peer.terms.numbering != Numbering::Off
+        {
             for (prefix, is_wanted) in joining_filters() {
                 zmtp::put_filter(out, self.greeting, &prefix, is_wanted);
             }
@@ -256,7 +259,7 @@ impl Handshake {
             identity,
             is_xpub,
             takes_names: peer.takes_names,
-            numbering: peer.numbering,
+            terms: peer.terms,
         }
     }
 
@@ -266,7 +269,7 @@ impl Handshake {
         Metadata {
             shared_bytes: self.shared_bytes,
             takes_names,
-            numbering: self.numbering,
+            terms: self.terms,
             ..Metadata::of(self.own.socket_type, identity)
         }
     }

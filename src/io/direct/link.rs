@@ -44,7 +44,7 @@ use crate::io::memory_budget::MemoryBudget;
 use crate::io::stream::Stream;
 use crate::task::{PendingSet, Task, Tracked};
 use crate::tls::PeerCertificate;
-use crate::wire::agreement::Numbering;
+use crate::wire::agreement::Terms;
 use crate::wire::zmtp;
 
 /// A frame up to this size is copied behind its header, and a larger one gets its own slice in a vectored write. With
@@ -169,7 +169,7 @@ pub(super) struct Link {
     /// How a subscriber has left.
     pub(super) departure: Departure,
     /// What a dialled publisher has said in its handshake. It outlasts the stage, because the last records can.
-    pub(super) peer_numbering: Numbering,
+    pub(super) peer_terms: Terms,
 }
 
 impl Link {
@@ -195,7 +195,7 @@ impl Link {
             is_medium_reported: false,
             has_peer_deadline: false,
             departure: Departure::Abrupt,
-            peer_numbering: Numbering::Off,
+            peer_terms: Terms::NONE,
         }
     }
 

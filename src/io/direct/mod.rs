@@ -56,7 +56,7 @@ use crate::collections::slots::{Key, Slots};
 use crate::fanout::TopicTable;
 use crate::liveness::PEER_DEADLINE;
 use crate::task::{PendingSet, Task, Tracked};
-use crate::wire::agreement::Numbering;
+use crate::wire::agreement::Terms;
 use crate::wire::zmtp;
 
 /// The size of the read buffer for a handshake, a first record or a subscriber's filters. It must hold the largest ZMTP
@@ -489,8 +489,8 @@ impl Direct {
             .is_some_and(|link| matches!(link.stage, Stage::Open(peer) if peer.is_xpub))
     }
 
-    pub(super) fn peer_numbering(&self, socket: SocketId) -> Numbering {
-        self.links.all.get(socket.0).map_or(Numbering::Off, |link| link.peer_numbering)
+    pub(super) fn peer_terms(&self, socket: SocketId) -> Terms {
+        self.links.all.get(socket.0).map_or(Terms::NONE, |link| link.peer_terms)
     }
 
     pub(super) fn topics(&self, socket: SocketId) -> Option<&TopicTable> {

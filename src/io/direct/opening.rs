@@ -106,7 +106,7 @@ impl Direct {
         };
         let mut handshake = Handshake::new(own, secret);
         if let Dial::Sub { numbering, .. } = kind {
-            handshake.numbering = numbering;
+            handshake.terms.numbering = numbering;
         }
         let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
         link.owner = Some(owner);
@@ -277,7 +277,7 @@ impl Direct {
                 stream.limit_unacknowledged(None);
             }
             link.stage = Stage::Open(peer_info);
-            link.peer_numbering = peer_info.numbering;
+            link.peer_terms = peer_info.terms;
             self.events.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
                 self.links.schedule(index);

@@ -78,7 +78,7 @@ use crate::io::stream::Stream;
 use crate::logs::Hint;
 use crate::name::ChannelName;
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::agreement::{Format, Numbering};
+use crate::wire::agreement::{Format, Numbering, Terms};
 
 /// A staging buffer with this many messages is emptied without waiting for a flush. With more, one step would queue more for each
 /// subscriber.
@@ -157,7 +157,7 @@ pub(in crate::io) struct Publisher {
     total: Total,
     /// The slot of the subscriber whose queue is being cut.
     cut_slot: Option<u32>,
-    pub(super) numbering: Numbering,
+    numbering: Numbering,
     /// It stays empty if the publisher is classic.
     topics: TopicTable,
     retained: Option<Retained>,
@@ -244,6 +244,10 @@ impl Publisher {
         })
     }
 
+    pub(super) fn terms(&self) -> Terms {
+        Terms { numbering: self.numbering, retains: self.retained.is_some() }
+    }
+
     /// Returns its topics, unless it is classic.
     pub(super) fn topics(&self) -> Option<&TopicTable> {
         (self.numbering != Numbering::Off).then_some(&self.topics)
@@ -272,7 +276,7 @@ impl Publisher {
 
     /// Adds the subscriber behind a link, and returns its slot.
     pub(super) fn add(&mut self, link: u32, peer: PeerInfo, now: WatchTime) -> u32 {
-        let format = Format::sent(self.numbering, peer.numbering);
+        let format = Format::sent(self.numbering, peer.terms.numbering);
         self.connected[Form::of(format) as usize] += 1;
         let wait = FilterWait::new(now);
         self.counts_at.get_or_insert(wait.quiet_at);
@@ -311,7 +315,7 @@ impl Publisher {
                 certificate: links.all[(*link)?].certificate.clone(),
                 remote: links.all[(*link)?].remote,
                 filters,
-                queued: queue.len(),
+                queued: queue.waiting(),
                 dropped: *dropped,
                 is_full: queue.is_full(),
                 has_rings: links.all[(*link)?].has_rings(),
@@ -326,7 +330,8 @@ impl Publisher {
             .iter()
             .map(|(_, subscriber)| subscriber)
             .filter(|subscriber| subscriber.link.is_some() && subscriber.wants(topic, &self.filters));
-        wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
+        wanting
+            .fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.waiting())))
     }
 
     /// Returns the length of the longest filter that matches a topic.

@@ -38,7 +38,7 @@ pub(super) fn publish(
             &mut numbers.envelope,
         );
     }
-    batch::put(&mut numbers.envelope, &[], parts);
+    batch::put_headless(&mut numbers.envelope, parts);
     numbers.topics.entry(numbers.index).count += 1;
     // No record can join a large one.
     if numbers.envelope.len() > ENVELOPE_BYTES_MAX {

@@ -26,7 +26,7 @@ pub(crate) fn feed_of(table: &mut Table, index: ConnectionIx) -> Option<&mut Fee
 pub(crate) fn learn_format(core: &mut Core, index: ConnectionIx) -> Format {
     let Some((connection, socket)) = core.table.with_socket(index) else { return Format::Classic };
     let feed = connection.feed.as_deref_mut();
-    feed.map_or(Format::Classic, |feed| feed.meet(core.io.peer_numbering(socket)))
+    feed.map_or(Format::Classic, |feed| feed.meet(core.io.peer_terms(socket)))
 }
 
 /// Calls `act` with the feed of a subscriber's connection, and then applies the effects.

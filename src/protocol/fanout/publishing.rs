@@ -52,7 +52,7 @@ pub(crate) fn publish(
     if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
-    let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
+    let index = core.topologies.publisher_for_record(channel).ok_or(SendError::UnknownChannel)?;
     let Core { topologies, io, table, sending, .. } = core;
     let topology = topologies.get_mut(index);
     let TopologyEnd::Publisher { socket, state, .. } = &mut topology.end else {

@@ -125,7 +125,11 @@ pub(super) fn handle_envelope(
             Step::Nothing => {}
             Step::Elect if standby::elect(core, index)? => continue,
             // A standby ignores the envelope, but the active connection may have caught up meanwhile.
-            Step::Elect | Step::ReportCaughtUp => standby::report_caught_up(core, index),
+            Step::Elect => {
+                with_feed(core, index, |feed, cx| feed.note_ignored(cx, content));
+                standby::report_caught_up(core, index);
+            }
+            Step::ReportCaughtUp => standby::report_caught_up(core, index),
             // Records that wait under `keep_latest` must reach the host before `PublisherLost`.
             Step::Stop
                 if sure(core.table.get(index)).is_some_and(|it| it.has_latest() && it.may_deliver()) =>
@@ -150,7 +154,7 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
     }
 }
 
-/// Returns the publisher of a record if the host should get that record, and otherwise counts the record as discarded.
+/// Returns the publisher of a record in `frame` if the host should get that record, and otherwise counts the record as discarded.
 ///
 /// The publisher has filtered already, but that is not enough. A filter may have been removed since, and the beacon's
 /// filter also matches longer topics that begin with the same bytes.
@@ -161,13 +165,13 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
 pub(crate) fn source_if_wanted<'a>(
     core: &mut Core,
     index: ConnectionIx,
-    topic: &[u8],
+    frame: &Received<'_>,
     kept: &'a mut Option<Arc<PublisherInfo>>,
 ) -> Option<&'a PublisherInfo> {
     let connection = sure(core.table.get(index))?;
     if !connection.may_deliver() {
-        with_feed(core, index, |feed, cx| feed.on_dropped(cx, topic, 1));
-    } else if sure(core.topologies.subscribing(connection.topology))?.filters().fit(topic) {
+        with_feed(core, index, |feed, cx| feed.on_dropped(cx, (frame.head, frame.topic_index()), 1));
+    } else if sure(core.topologies.subscribing(connection.topology))?.filters().fit(frame.head) {
         let source = connection.source()?;
         debug_assert!(kept.as_ref().is_none_or(|kept| Arc::ptr_eq(kept, source)));
         return Some(kept.get_or_insert_with(|| source.clone()));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::feeds::with_feed;
+use super::feeds::{feed_of, with_feed};
 use super::standby::orphaned_run;
 use super::subscribing::handle_envelope;
 use crate::fanout::{Batch, Feed, Record, sure};
@@ -24,14 +24,16 @@ const FINAL_READS_MAX: usize = 4_096;
 #[cold]
 pub(crate) fn drop_rest(core: &mut Core, index: ConnectionIx, frame: &Inbound, records: u32) {
     let records = if frame.is_retained_copy() { 0 } else { records };
-    with_feed(core, index, |feed, cx| feed.on_dropped(cx, frame.topic(), records));
+    with_feed(core, index, |feed, cx| feed.on_dropped(cx, (frame.topic(), frame.topic_index()), records));
 }
 
 /// Accounts for a frame that was read after the end of its connection.
 #[cold]
 pub(super) fn drop_late_frame(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
     if let Some(records) = count_late(core, index, orphaned_run(&core.table, index), received) {
-        with_feed(core, index, |feed, cx| feed.on_dropped(cx, received.head, records));
+        with_feed(core, index, |feed, cx| {
+            feed.on_dropped(cx, (received.head, received.topic_index()), records)
+        });
     }
 }
 
@@ -61,13 +63,13 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let socket = feed.run().and(core.table.socket(connection.socket)).map(|entry| entry.id);
     let stream = feed.position(core.rotation.has_held(account));
     core.end_wait_in(topology, WaitEnd::Publisher { reason, stream });
-    for (topic, records) in count_by_topic(core, index, account, socket) {
-        with_feed(core, index, |feed, cx| feed.on_dropped(cx, &topic, records));
+    for ((topic, topic_index), records) in count_by_topic(core, index, account, socket) {
+        with_feed(core, index, |feed, cx| feed.on_dropped(cx, (&topic, topic_index), records));
     }
     while let Some(record) = with_feed(core, index, Feed::take_latest).flatten() {
         drop_rest(core, index, &record, 1);
     }
-    if let Some(source) = sure(with_feed(core, index, Feed::end).flatten()) {
+    if let Some(source) = sure(feed_of(&mut core.table, index).and_then(Feed::take_source)) {
         core.count_lost(index, reason);
         core.emit_end(index, HostEvent::PublisherLost { source, reason });
     }
@@ -80,7 +82,7 @@ fn count_by_topic(
     index: ConnectionIx,
     account: AccountKey,
     socket: Option<SocketId>,
-) -> BTreeMap<Vec<u8>, u32> {
+) -> BTreeMap<(Vec<u8>, Option<u32>), u32> {
     let (mut dropped, mut frame, mut reads) = (BTreeMap::new(), Inbound::default(), 0..FINAL_READS_MAX);
     let mut next_frame = |core: &mut Core, frame: &mut Inbound, socket: Option<SocketId>| {
         if let Some(held) = core.rotation.take_held(account) {
@@ -104,7 +106,7 @@ fn count_by_topic(
             count_late(core, index, run, &frame.content())
         };
         if let Some(records) = records {
-            *dropped.entry(frame.topic().to_vec()).or_default() += records;
+            *dropped.entry((frame.topic().to_vec(), frame.topic_index())).or_default() += records;
         }
         // Without an orphaned run, another connection brings what is still in the socket.
         if !next_frame(core, &mut frame, run.and(socket)) {

@@ -106,7 +106,8 @@ macro_rules! common_settings {
             }
 
             /// Turns the agreement on numbering off, so that every connection of this end has the format of plain PUB and SUB sockets.
-            /// Lost records then go unnoticed, and a subscriber takes the records of any channel. It saves the memory for each topic.
+            /// Lost records then go unnoticed, and a subscriber takes the records of any channel. It saves the memory for each topic, and up
+            /// to 34 bytes of each record on the wire.
             ///
             /// This and [`numbered`](Self::numbered) replace each other.
             pub fn classic(mut self) -> Self {

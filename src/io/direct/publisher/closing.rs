@@ -38,12 +38,12 @@ impl Publisher {
     /// [have not delivered](Stream::undelivered).
     pub(in crate::io::direct) fn backlog(&self, links: &Links) -> Backlog {
         let of_subscriber = |subscriber: &Recipient| {
-            let (messages, written) = subscriber.queue.position();
+            let (queue, (_, written)) = (&subscriber.queue, subscriber.queue.position());
             // If its own queue is full, libzmq discards the content of a Unix socket whose other end has closed.
             let stream = subscriber.stream(links).filter(|_| !subscriber.is_direct);
             Backlog {
                 bytes: stream.map_or(0, Stream::unread_in_unix_socket) as u64,
-                published: messages as u64,
+                published: queue.records().max(u64::from(!queue.is_empty())),
                 published_written: written as u64,
                 bytes_to_libzmq: stream.map_or(0, Stream::undelivered) as u64,
             }

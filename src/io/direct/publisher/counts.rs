@@ -12,7 +12,7 @@ use crate::fanout::{Pace, TopicTable};
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::agreement::Format;
-use crate::wire::numbered::{ChangedCount, STATUS_TOPIC};
+use crate::wire::numbered::{Dropped, ENVELOPE_BYTES_MAX, STATUS_TOPIC, TOPIC_BYTES_MAX};
 use crate::wire::zmtp;
 
 impl Publisher {
@@ -38,7 +38,11 @@ impl Publisher {
         recount.step(
             self.topics.len(),
             |topic| subscriber.wants(self.topics.name(topic), &self.filters),
-            |topic| ChangedCount { topic, count: self.topics.count(topic) }.emit(&mut envelope),
+            |topic| {
+                Dropped { topic, first: self.topics.count(topic), name: self.topics.name(topic) }
+                    .emit(&mut envelope);
+                envelope.len() + Dropped::HEAD_BYTES + TOPIC_BYTES_MAX <= ENVELOPE_BYTES_MAX
+            },
         );
         subscriber.recount = recount;
         if envelope.len() > empty_bytes {

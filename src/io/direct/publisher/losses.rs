@@ -43,7 +43,10 @@ impl Recipient {
     pub(super) fn loss_of(&self, message: &[u8], contents: Contents, all: &Filters) -> Option<Loss> {
         let ([name, envelope], _) = zmtp::split_pair(message).filter(|_| self.takes_losses())?;
         let Some(place) = numbered::place_of(envelope) else {
-            return Some(Loss::Unnumbered { records: contents.records });
+            // The beacon's filter alone brings records that the subscriber's host does not want.
+            let is_own = |prefix: &[u8]| prefix != RESERVED_TOPIC && self.filters.contains_key(prefix);
+            let is_wanted = !name.starts_with(&RESERVED_TOPIC) || all.prefixes_of(name).any(is_own);
+            return is_wanted.then_some(Loss::Unnumbered { records: contents.records });
         };
         (!self.knows(name, contents.previous, all)).then_some(Loss::Name { place, name_bytes: name.len() })
     }

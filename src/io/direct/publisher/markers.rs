@@ -68,7 +68,10 @@ impl Recipient {
         if self.queue.holds_marker() {
             return None;
         }
-        // After a cancel, `send_marker` completes the replays itself.
+        // After a cancel, `send_marker` completes the replays and the counts itself. Only a pass over all topics is too long for that.
+        if !self.markers.cancelled.is_empty() && self.recount.is_full() {
+            return None;
+        }
         let awaits_replay = self.markers.cancelled.is_empty()
             && (self.replay.has_filters_up_to(pending.serial) || self.replay.owed.holds_up_marker());
         (!awaits_replay).then_some(pending)

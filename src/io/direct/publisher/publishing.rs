@@ -46,7 +46,7 @@ impl Publisher {
     }
 
     /// Publishes a record that begins a message.
-    #[inline]
+    #[inline(never)]
     fn publish_message(
         &mut self,
         pool: &mut Pool,
@@ -78,11 +78,15 @@ impl Publisher {
         let [plain, enveloped] = &mut self.stagings;
         if wanted[Form::Plain as usize] {
             plain.put_plain(record, contents, pool);
-            version.into_iter().for_each(|version| plain.note_retained(version));
+            plain.note_retained(version);
         }
         if wanted[Form::Enveloped as usize] {
             enveloped.put_enveloped(record, (self.topics.source, place), contents, pool);
-            version.into_iter().for_each(|version| enveloped.note_retained(version));
+            enveloped.note_retained(version);
+            // A newer envelope would replace only the last of a topic's, and leave many stale records.
+            if self.keeps_latest && self.numbering == Numbering::ByAgreement {
+                enveloped.close_envelope();
+            }
         }
         Ok(())
     }
@@ -140,7 +144,7 @@ impl Publisher {
 
     /// Adds the next message of its staging buffer to each subscriber that wants `topic` in one of the `forms`. Returns the forms that
     /// have such a subscriber, in which the caller must stage the message.
-    #[inline]
+    #[inline(always)]
     fn assign(&mut self, topic: &[u8], forms: Forms) -> Forms {
         let mut wanted = [false; 2];
         self.filters.find(topic, |slot| {

@@ -19,10 +19,10 @@
 
 use std::collections::BTreeMap;
 
-use super::Publisher;
 use super::owed::OwedTopics;
 use super::retained::Retained;
 use super::staging::Form;
+use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
 use crate::fanout::Pace;
 use crate::io::direct::filters::Prefix;
@@ -78,10 +78,6 @@ impl FilterReplay {
 impl Publisher {
     fn pace(&self) -> Pace {
         if self.is_closing { Pace::AtOnce } else { Pace::InRounds }
-    }
-
-    fn has_both_forms(&self) -> bool {
-        !self.connected.contains(&0)
     }
 
     /// Adds a replay of all of a subscriber's filters, which [`Publisher::list_replay`] must then schedule. A
@@ -148,8 +144,9 @@ impl Publisher {
 
     /// Queues the next retained messages, or else counts, for a subscriber, as far as one step and its round allow.
     fn queue_next(&mut self, slot: u32, pool: &mut Pool) {
-        let replay = &mut self.subscribers[slot as usize].replay;
-        if replay.is_over() {
+        let Recipient { replay, markers, recount, .. } = &mut self.subscribers[slot as usize];
+        // A drain's marker waits for a full recount, but not for the replays.
+        if replay.is_over() || recount.is_full() && !markers.cancelled.is_empty() {
             return self.queue_counts(slot, self.pace(), pool);
         }
         replay.has_served_owed =
@@ -164,7 +161,6 @@ impl Publisher {
     /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants. The caller must
     /// have written or queued the staged messages.
     pub(super) fn queue_owed(&mut self, slot: u32, pace: Pace, pool: &mut Pool) {
-        let is_mixed = self.has_both_forms();
         let Some(Retained { records, .. }) = &mut self.retained else { return };
         let subscriber = &mut self.subscribers[slot as usize];
         for _ in 0..VISITS_MAX {
@@ -176,13 +172,8 @@ impl Publisher {
             // dropped: another drop would have updated this entry.
             if records.topic(version, &self.store).is_some_and(|topic| subscriber.wants(topic, &self.filters))
             {
-                let stored = records.message(
-                    version.slot,
-                    Form::of(subscriber.format),
-                    is_mixed,
-                    &mut self.store,
-                    pool,
-                );
+                let stored =
+                    records.message(version.slot, Form::of(subscriber.format), &mut self.store, pool);
                 subscriber.queue.push_replayed(stored, &mut self.store);
             }
         }
@@ -191,7 +182,7 @@ impl Publisher {
     /// Takes one step over the replays of a subscriber's filters. The oldest goes first, because later ones skip its
     /// topics.
     fn queue_for_filters(&mut self, slot: u32, pace: Pace, pool: &mut Pool) {
-        let (mut visits, is_mixed) = (0, self.has_both_forms());
+        let mut visits = 0;
         while visits < VISITS_MAX {
             let Some(Retained { topics, records, .. }) = &mut self.retained else { return };
             let subscriber = &mut self.subscribers[slot as usize];
@@ -215,13 +206,8 @@ impl Publisher {
                 // `queue_owed`, a repeat sends an owed topic even if its filter has been removed since the drop.
                 let is_owed = subscriber.replay.owed.take_early(version);
                 if is_owed || (predates_filter && is_in_scope) {
-                    let stored = records.message(
-                        topic_slot,
-                        Form::of(subscriber.format),
-                        is_mixed,
-                        &mut self.store,
-                        pool,
-                    );
+                    let stored =
+                        records.message(topic_slot, Form::of(subscriber.format), &mut self.store, pool);
                     subscriber.queue.push_replayed(stored, &mut self.store);
                 }
             }

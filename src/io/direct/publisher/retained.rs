@@ -4,7 +4,7 @@
 //! Topics are sorted, so those of one filter are adjacent, and a replay can resume at any topic. A full cache refuses a
 //! record and evicts nothing, because an eviction would silently leave late subscribers without a topic.
 //!
-//! A record is stored in one [`Form`]. A replay that needs the other converts it, and keeps both only while both are in use.
+//! A record is stored in one [`Form`]. A replay that needs the other gets a converted copy, which lasts only while queues hold it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -24,19 +24,16 @@ const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Copy)]
 struct Entry {
-    /// The store key of the record's message in each form. At least one is set.
-    stored: [Option<u32>; 2],
+    /// The store key of the record's message, and its form.
+    stored: u32,
+    form: Form,
+    /// The key that its last converted copy had. This holds no reference, so the key may be another message's by now.
+    converted: Option<u32>,
     place: Option<Place>,
     /// Messages and filters take their serials from one counter, so serials tell which came first.
     serial: u64,
     /// What it takes of the bound.
     cost: u64,
-}
-
-impl Entry {
-    fn release(&mut self, store: &mut Store, pool: &mut Pool) {
-        self.stored.iter_mut().filter_map(Option::take).for_each(|key| store.release(key, pool));
-    }
 }
 
 /// The slot of each topic.
@@ -64,23 +61,19 @@ impl Records {
     /// not match.
     pub(super) fn topic<'a>(&self, version: Version, store: &'a Store) -> Option<&'a [u8]> {
         let entry = self.entries.get(version.slot as usize).filter(|it| it.serial == version.serial)?;
-        entry.stored.iter().flatten().next().map(|key| zmtp::head_of(store.get(*key)))
+        Some(zmtp::head_of(store.get(entry.stored)))
     }
 
-    /// Returns the store key of a record's message in this form. After a conversion, the other form stays only if it `is_mixed`.
-    pub(super) fn message(
-        &mut self,
-        slot: u32,
-        form: Form,
-        is_mixed: bool,
-        store: &mut Store,
-        pool: &mut Pool,
-    ) -> u32 {
+    /// Returns the store key of a record's message in this form, with a reference for the caller.
+    pub(super) fn message(&mut self, slot: u32, form: Form, store: &mut Store, pool: &mut Pool) -> u32 {
+        let version = self.version(slot);
         let entry = &mut self.entries[slot as usize];
-        if let Some(key) = entry.stored[form as usize] {
+        let converted = entry.converted.filter(|key| store.is_converted(*key, version));
+        if let Some(key) = if form == entry.form { Some(entry.stored) } else { converted } {
+            store.add_reference(key);
             return key;
         }
-        let other = entry.stored.iter().flatten().next().map_or(&[][..], |key| store.get(*key));
+        let other = store.get(entry.stored);
         let mut frames = std::iter::successors(zmtp::next_frame(other), |(_, rest)| zmtp::next_frame(rest))
             .map(|(frame, _)| frame);
         let topic = frames.next().unwrap_or_default();
@@ -93,10 +86,7 @@ impl Records {
         };
         let message = encode(Record::new(topic, &parts), form, (self.source, entry.place), pool);
         drop(parts);
-        if !is_mixed {
-            entry.release(store, pool);
-        }
-        *entry.stored[form as usize].insert(store.retain(message))
+        *entry.converted.insert(store.retain_converted(message, version))
     }
 }
 
@@ -143,24 +133,26 @@ impl Retained {
         let known = self.topics.0.get(record.topic).copied();
         let freed = known.map_or(0, |slot| entries[slot as usize].cost);
         self.bytes_free = (self.bytes_free + freed).checked_sub(cost)?;
-        let mut entry = Entry { stored: [None; 2], place, serial, cost };
-        let slot = known.unwrap_or_else(|| {
-            let slot = entries.insert(entry) as u32;
-            self.topics.0.insert(record.topic.into(), slot);
-            slot
-        });
-        entries[slot as usize].release(store, pool);
-        entry.stored[form as usize] = Some(store.retain(encode(record, form, (*source, place), pool)));
-        entries[slot as usize] = entry;
+        if let Some(slot) = known {
+            store.release(entries[slot as usize].stored, pool);
+        }
+        let stored = store.retain(encode(record, form, (*source, place), pool));
+        let entry = Entry { stored, form, converted: None, place, serial, cost };
+        if let Some(slot) = known {
+            entries[slot as usize] = entry;
+            return Some(Version { slot, serial });
+        }
+        let slot = entries.insert(entry) as u32;
+        self.topics.0.insert(record.topic.into(), slot);
         Some(Version { slot, serial })
     }
 
     /// Drops the record of a topic. Returns whether there was one.
     pub(super) fn forget(&mut self, topic: &[u8], store: &mut Store, pool: &mut Pool) -> bool {
         let Some(slot) = self.topics.0.remove(topic) else { return false };
-        let mut entry = self.records.entries.remove(slot as usize);
+        let entry = self.records.entries.remove(slot as usize);
         self.bytes_free += entry.cost;
-        entry.release(store, pool);
+        store.release(entry.stored, pool);
         true
     }
 }
@@ -174,20 +166,23 @@ mod tests {
     const PLACE: Option<Place> = Some(Place { topic: 3, first: 4 });
 
     #[test]
-    fn a_record_has_the_same_bytes_whichever_form_was_stored_and_its_last_copy_is_freed() {
+    fn a_record_has_the_same_bytes_whichever_form_was_stored_and_a_copy_lasts_only_while_it_is_held() {
         let (mut store, mut pool) = (Store::new(Bound::of(None)), Pool::default());
         let all: [&[&[u8]]; 3] = [&[], &[b""], &[b"one", &[2; 300], b""]];
-        for (parts, stored, is_mixed) in all.into_iter().flat_map(|parts| {
-            Form::ALL.into_iter().flat_map(move |form| [(parts, form, false), (parts, form, true)])
-        }) {
+        for (parts, stored) in all.into_iter().flat_map(|parts| Form::ALL.map(|form| (parts, form))) {
             let (mut retained, record) = (Retained::new(4_096, SOURCE), Record::new(b"EUR", parts));
             let version = retained.put(record, (stored, PLACE, 1), &mut store, &mut pool).unwrap();
-            for form in [Form::Plain, Form::Enveloped, Form::Plain] {
-                let key = retained.records.message(version.slot, form, is_mixed, &mut store, &mut pool);
-                assert_eq!(store.get(key), encode(record, form, (SOURCE, PLACE), &mut pool));
+            for form in [Form::Plain, Form::Enveloped, Form::Plain, Form::Enveloped] {
+                // It takes the key of the last copy.
+                let other = store.retain(b"other".to_vec());
+                let keys =
+                    [(); 2].map(|()| retained.records.message(version.slot, form, &mut store, &mut pool));
+                assert_eq!(keys[0], keys[1]);
+                assert_eq!(store.get(keys[0]), encode(record, form, (SOURCE, PLACE), &mut pool));
+                for key in [other, keys[0], keys[1]] {
+                    store.release(key, &mut pool);
+                }
             }
-            let copies = retained.records.entries[0].stored.iter().flatten().count();
-            assert_eq!(copies, 1 + usize::from(is_mixed));
             assert!(retained.forget(b"EUR", &mut store, &mut pool) && store.is_empty());
             assert_eq!(retained.bytes_free, 4_096);
         }

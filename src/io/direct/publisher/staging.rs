@@ -70,7 +70,7 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.topic);
         zmtp::put_frame_header(out, RECORDS_AT + self.batched_bytes(), false);
         source.begin_at(place, out);
-        batch::put(out, &[], self.parts);
+        batch::put_headless(out, self.parts);
     }
 }
 
@@ -139,7 +139,7 @@ impl Staging {
         });
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin(&mut self, record: Record<'_>, form: Form, contents: Contents, pool: &mut Pool) {
         if record.payload_bytes >= STAGING_BYTES_MAX {
             self.make_room_for(record.message_bytes(form), pool);
@@ -174,7 +174,7 @@ impl Staging {
         contents.is_lossless |= is_lossless;
         open.envelope_bytes = envelope_bytes;
         zmtp::lengthen_last_frame(&mut self.bytes, open.topic_end, envelope_bytes);
-        batch::put(&mut self.bytes, &[], record.parts);
+        batch::put_headless(&mut self.bytes, record.parts);
         Some(open.index)
     }
 
@@ -185,11 +185,14 @@ impl Staging {
         self.open = None;
     }
 
-    /// Notes that the last message is retained. Each retained record needs a message of its own.
-    pub(super) fn note_retained(&mut self, version: Version) {
-        self.close_envelope();
-        self.versions.resize(self.messages.len() - 1, None);
-        self.versions.push(Some(version));
+    /// Notes the version of the last message, if that is retained. Each retained record needs a message of its own.
+    #[inline]
+    pub(super) fn note_retained(&mut self, version: Option<Version>) {
+        if version.is_some() {
+            self.close_envelope();
+            self.versions.resize(self.messages.len() - 1, None);
+            self.versions.push(version);
+        }
     }
 
     /// Returns the position behind the first `count` messages.

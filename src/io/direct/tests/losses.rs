@@ -10,7 +10,7 @@ use crate::io::socket::Status;
 use crate::model::with_seeds;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::agreement::Numbering;
-use crate::wire::numbered::{self, ChangedCount, Content, TOPIC_BYTES_MAX};
+use crate::wire::numbered::{self, Content, TOPIC_BYTES_MAX};
 use crate::wire::zmtp::{self, Command};
 
 /// The records of each topic. Those without a number count under the empty topic.
@@ -22,29 +22,21 @@ fn read(mut stream: &[u8]) -> (Tally, u64) {
     let (mut known, mut unnumbered, mut brought) = (BTreeMap::<u32, (&[u8], u64, u64)>::new(), 0, 0);
     while let Some(([topic, envelope], rest)) = zmtp::split_pair(stream) {
         stream = rest;
-        let mut show = |index, name: Option<_>, first: u64, end: u64| {
-            let (_, least, most) = known
-                .entry(index)
-                .or_insert_with(|| (name.expect("a count has come before its name"), first, end));
+        let mut show = |index, name, first: u64, end: u64| {
+            let (_, least, most) = known.entry(index).or_insert((name, first, end));
             (*least, *most) = (first.min(*least), end.max(*most));
         };
         match (topic != RESERVED_TOPIC).then(|| numbered::parse(topic, envelope, 0).unwrap().1) {
             Some(Content::Records { topic: index, first, count }) => {
                 brought += u64::from(count);
-                show(index, Some(topic), first, first + u64::from(count));
+                show(index, topic, first, first + u64::from(count));
             }
             Some(Content::Unnumbered { count }) => {
                 (brought, unnumbered) = (brought + u64::from(count), unnumbered + u64::from(count))
             }
             Some(Content::Missed(records)) => unnumbered += records,
-            Some(Content::Dropped(names)) => {
-                names.for_each(|it| show(it.topic, Some(it.name), it.first, it.first))
-            }
-            Some(Content::Changed(counts)) => {
-                counts
-                    .iter()
-                    .map(|it| ChangedCount::of(*it))
-                    .for_each(|it| show(it.topic, None, it.count, it.count));
+            Some(Content::Dropped(names) | Content::Changed(names)) => {
+                names.for_each(|it| show(it.topic, it.name, it.first, it.first))
             }
             Some(Content::Stopped) => assert!(stream.is_empty()),
             _ => {}

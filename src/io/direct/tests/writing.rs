@@ -13,7 +13,7 @@ use crate::io::shared::Shared;
 use crate::io::socket::Listen;
 use crate::io::stream::Stream;
 use crate::model::{Dice, Memory, with_seeds};
-use crate::wire::agreement::Numbering;
+use crate::wire::agreement::{Numbering, Terms};
 use crate::wire::numbered::Source;
 use crate::wire::zmtp::{Command, Greeting};
 
@@ -138,7 +138,13 @@ pub(super) fn draw_publisher(dice: &mut Dice, keeps_latest: bool) -> (Publisher,
 
 pub(super) fn subscriber(numbering: Numbering) -> PeerInfo {
     let (greeting, takes_names) = (Greeting { has_commands: true }, numbering != Numbering::Off);
-    PeerInfo { greeting, identity: None, is_xpub: false, takes_names, numbering }
+    PeerInfo {
+        greeting,
+        identity: None,
+        is_xpub: false,
+        takes_names,
+        terms: Terms { numbering, retains: false },
+    }
 }
 
 pub(super) fn publish(publisher: &mut Publisher, shared: &mut Shared, links: &mut Links, record: Record<'_>) {
