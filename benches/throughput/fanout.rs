@@ -20,6 +20,8 @@ const BURST: u64 = 1_000;
 const LAPS_AHEAD: u64 = 4;
 /// More than twice the records on their way, because libzmq frees slots in half queues.
 const QUEUE: u32 = 100_000;
+/// More topics than any run has records.
+const UNIQUE: &str = "4000000000";
 
 fn lap() -> u64 {
     full_or(10, 1) * BURST
@@ -28,7 +30,7 @@ fn lap() -> u64 {
 pub fn print() {
     let head = [
         "thousand messages a second to each subscriber",
-        "numbered, direct",
+        "default, direct",
         "classic, direct",
         "numbered, libzmq",
         "classic, libzmq",
@@ -37,7 +39,7 @@ pub fn print() {
     ];
     table("fanout", &head, || {
         measure(
-            ["numbered-direct", "classic-direct", "numbered-libzmq", "classic-libzmq", "raw"],
+            ["default-direct", "classic-direct", "numbered-libzmq", "classic-libzmq", "raw"],
             |label, rates| {
                 let cells = rates.iter().map(|rates| figure(median(rates)));
                 row(label, cells.chain([ratios(&rates[1], &rates[4])]));
@@ -45,33 +47,36 @@ pub fn print() {
         );
     });
     print_lossless();
-    print_subscriber_time();
+    print_processor_time();
 }
 
-fn print_subscriber_time() {
-    let head = ["a numbered feed, direct", "1,000 topics", "one topic", "1,000 topics ÷ one topic"];
+fn print_processor_time() {
+    let head = ["processor time of both ends for a record, ns", "default", "classic", "default ÷ classic"];
     table("wide-feed", &head, || {
-        let nanos: [_; 2] = alternate(rounds(HEADLINE_ROUNDS), |column| {
-            Child::start(&["publisher", "numbered-direct", ["1000", "1"][column], "1"]).numbers::<1>("cost")
-                [0]
-                * 1e9
-        });
-        let cells = nanos.iter().map(|nanos| figure(median(nanos)));
-        row("the subscriber's processor time for a record, ns", cells.chain([ratios(&nanos[0], &nanos[1])]));
+        for (topics, label) in
+            [("1", "one topic"), ("1000", "1,000 topics"), (UNIQUE, "a new topic for each")]
+        {
+            let nanos: [_; 2] = alternate(rounds(HEADLINE_ROUNDS), |column| {
+                let kind = ["default-direct", "classic-direct"][column];
+                Child::start(&["publisher", kind, topics, "1"]).numbers::<1>("cost")[0] * 1e9
+            });
+            let cells = nanos.iter().map(|nanos| figure(median(nanos)));
+            row(label, cells.chain([ratios(&nanos[0], &nanos[1])]));
+        }
     });
 }
 
 fn print_lossless() {
     let head = [
         "`try_publish`: thousand messages a second to each subscriber",
-        "numbered",
+        "default",
         "classic",
-        "numbered ÷ `publish`",
+        "default ÷ `publish`",
         "classic ÷ `publish`",
     ];
     table("lossless", &head, || {
         measure(
-            ["numbered-try-direct", "classic-try-direct", "numbered-direct", "classic-direct"],
+            ["default-try-direct", "classic-try-direct", "default-direct", "classic-direct"],
             |label, rates| {
                 let cells = rates[..2].iter().map(|rates| figure(median(rates)));
                 row(label, cells.chain([ratios(&rates[0], &rates[2]), ratios(&rates[1], &rates[3])]));
@@ -113,11 +118,15 @@ fn record(number: u64) -> [u8; 64] {
     record
 }
 
-fn publish(kind: &str, topics: u64, count: usize) {
+fn publish(kind: &str, topics: u32, count: usize) {
     end_with_parent();
-    let topics: Vec<_> = (0..BURST).map(|number| format!("topic{:03}", number % topics)).collect();
+    let topic = move |number: u64| {
+        let mut topic = *b"topic....";
+        topic[5..].copy_from_slice(&(number as u32 % topics).to_be_bytes());
+        topic
+    };
     let burst =
-        |first: u64, length| topics.iter().map(String::as_bytes).zip((first..first + length).map(record));
+        |first: u64, length| (first..first + length).map(move |number| (topic(number), record(number)));
     let [rate, cost] = if kind == "raw" {
         let socket = zmq::Context::new().socket(zmq::PUB).unwrap();
         socket.set_sndhwm(QUEUE.try_into().unwrap()).unwrap();
@@ -125,7 +134,7 @@ fn publish(kind: &str, topics: u64, count: usize) {
         socket.bind("tcp://127.0.0.1:*").unwrap();
         pace(kind, &socket.get_last_endpoint().unwrap().unwrap(), count, |first, length| {
             for (topic, record) in burst(first, length) {
-                socket.send(topic, zmq::SNDMORE).unwrap();
+                socket.send(&topic[..], zmq::SNDMORE).unwrap();
                 socket.send(&record[..], 0).unwrap();
             }
         })
@@ -134,17 +143,20 @@ fn publish(kind: &str, topics: u64, count: usize) {
         let publisher = Publisher::new(channel.clone(), any_port());
         let is_lossless = is_lossless(kind);
         let publisher = if kind.ends_with("libzmq") { publisher.queue_records_max(QUEUE) } else { publisher };
-        let bound = engine
-            .bind_publisher(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
-            .unwrap();
+        let publisher = match kind.split('-').next() {
+            Some("numbered") => publisher.numbered(),
+            Some("classic") => publisher.classic(),
+            _ => publisher,
+        };
+        let bound = engine.bind_publisher(publisher).unwrap();
         pace(kind, &bound.to_string(), count, |first, length| {
             let mut outbox = engine.outbox();
             for (topic, record) in burst(first, length) {
                 if !is_lossless {
-                    outbox.publish(&channel, topic, &[&record]).unwrap();
+                    outbox.publish(&channel, &topic, &[&record]).unwrap();
                     continue;
                 }
-                while let Err(error) = outbox.try_publish(&channel, topic, &[&record]) {
+                while let Err(error) = outbox.try_publish(&channel, &topic, &[&record]) {
                     assert_eq!(error, SendError::WouldBlock);
                     drop(outbox);
                     step(&mut engine, PATIENCE, |_, _| {});
@@ -163,7 +175,8 @@ fn publish(kind: &str, topics: u64, count: usize) {
     say_numbers("cost", &[cost]);
 }
 
-/// Starts the subscribers. Returns the records a second, and the last subscriber's processor seconds for a record.
+/// Starts the subscribers. Returns the records a second, and the processor seconds of the publisher and the last
+/// subscriber for a record.
 /// `emit` takes the first number and the length of a burst.
 fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)) -> [f64; 2] {
     let mut subscribers: Vec<_> = (0..count).map(|_| Child::start(&["subscriber", kind, endpoint])).collect();
@@ -177,7 +190,8 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
     let ahead_max = if is_lossless(kind) { u64::MAX } else { LAPS_AHEAD * lap };
     let mut seconds = 0.0;
     let mut run = |span| {
-        let (begin, before, seconds_before) = (Instant::now(), sent, seconds);
+        let (begin, before, seconds_before) =
+            (Instant::now(), sent, seconds + processor_time().as_secs_f64());
         loop {
             while sent == before || sent - confirmed < ahead_max && begin.elapsed() < span {
                 (0..lap / BURST).for_each(|burst| emit(1 + sent + burst * BURST, BURST));
@@ -185,7 +199,8 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
             }
             if confirmed == sent {
                 let records = (sent - before) as f64;
-                return [records / begin.elapsed().as_secs_f64(), (seconds - seconds_before) / records];
+                let used = seconds + processor_time().as_secs_f64() - seconds_before;
+                return [records / begin.elapsed().as_secs_f64(), used / records];
             }
             emit(0, 0);
             for subscriber in &mut subscribers {
@@ -226,7 +241,8 @@ fn subscribe(kind: &str, endpoint: &str) {
             take(&frame);
         }
     }
-    let subscriber = Subscriber::new(channel()).filter(b"topic").queue_records_max(QUEUE);
+    let subscriber = Subscriber::new(channel()).filter(b"topic");
+    let subscriber = if kind.ends_with("libzmq") { subscriber.queue_records_max(QUEUE) } else { subscriber };
     let (mut engine, subscriber) = (engine_of(kind), subscriber.publisher(endpoint.parse().unwrap()));
     engine.subscribe(if kind.starts_with("numbered") { subscriber.numbered() } else { subscriber }).unwrap();
     let mut work_left = false;

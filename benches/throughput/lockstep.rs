@@ -34,7 +34,7 @@ enum Work {
     Pushes,
     /// Requests whose server answers each only when `OPEN` later ones have come.
     Pipelined,
-    /// A numbered feed whose records take their turn on this many topics.
+    /// A feed whose records take their turn on this many topics.
     Feed(usize),
     ClassicFeed,
     Idle,
@@ -92,8 +92,8 @@ impl Pair {
                 let (publisher, subscriber) =
                     (Publisher::new(channel(), any_port()), Subscriber::new(channel()).filter(b"topic"));
                 let (publisher, subscriber, count) = match work {
-                    Work::Feed(count) => (publisher.numbered(), subscriber.numbered(), count),
-                    _ => (publisher, subscriber, 1),
+                    Work::Feed(count) => (publisher, subscriber, count),
+                    _ => (publisher.classic(), subscriber, 1),
                 };
                 let bound = server.bind_publisher(publisher).unwrap();
                 client.subscribe(subscriber.publisher((&bound).try_into().unwrap())).unwrap();

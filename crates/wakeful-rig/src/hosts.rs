@@ -114,15 +114,9 @@ impl Host {
     }
 
     /// Its queue holds a mebibyte.
-    pub fn numbered_publisher(builder: &EngineBuilder) -> Self {
-        let publisher =
-            Publisher::new(channel(), endpoint(PORT)).numbered().queue_bytes_max(1 << 20, 64 << 10);
+    pub fn bounded_publisher(builder: &EngineBuilder) -> Self {
+        let publisher = Publisher::new(channel(), endpoint(PORT)).queue_bytes_max(1 << 20);
         Self::new(builder, Call::Publish, |it| it.bind_publisher(publisher))
-    }
-
-    pub fn numbered_subscriber(builder: &EngineBuilder) -> Self {
-        let subscriber = Subscriber::new(channel()).numbered().publisher(endpoint(PORT)).filter(b"");
-        Self::new(builder, Call::Publish, |it| it.subscribe(subscriber))
     }
 
     pub fn session_listener(builder: &EngineBuilder, port: u16, silent_seconds: u64) -> Self {

@@ -377,8 +377,8 @@ fn last_records(builder: &EngineBuilder) -> String {
 fn overflowing_feed(builder: &EngineBuilder) -> String {
     let mut stage =
         Stage::new(Path { round_trip: ms(50), bytes_per_second: Some(1_000_000), ..Path::default() });
-    let publisher = stage.listen(Load::Quiet, || Host::numbered_publisher(builder));
-    let subscriber = stage.dial(Load::Quiet, || Host::numbered_subscriber(builder));
+    let publisher = stage.listen(Load::Quiet, || Host::bounded_publisher(builder));
+    let subscriber = stage.dial(Load::Quiet, || Host::subscriber(builder));
     stage.play(s(5));
     stage.players[publisher].load = Load::Flood;
     stage.play(s(10));
