@@ -194,9 +194,9 @@ fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
 fn feed(builder: wakeful::EngineBuilder) -> Nodes {
     let all = [builder, wakeful::EngineBuilder::new()].map(|it| (it.build().unwrap(), Counting::default()));
     let mut nodes = Nodes { channel: channel(), all: all.into(), now: clock::now(), step: Duration::ZERO };
-    let publisher = Publisher::new(channel(), wakeful_testkit::any_path()).numbered();
+    let publisher = Publisher::new(channel(), wakeful_testkit::any_path());
     let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
-    nodes.all[1].0.subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at)).unwrap();
+    nodes.all[1].0.subscribe(Subscriber::new(channel()).filter(b"").publisher(at)).unwrap();
     wait_until("a record", || {
         nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
         nodes.turn();
@@ -268,7 +268,7 @@ fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_
                 }
                 let next = (wakeful::EngineBuilder::new().build().unwrap(), Counting::default());
                 stalled.push(std::mem::replace(&mut nodes.all[1], next));
-                let subscriber = Subscriber::new(channel()).numbered().filter(b"");
+                let subscriber = Subscriber::new(channel()).filter(b"");
                 nodes.all[1].0.subscribe(subscriber.publisher(at.clone())).unwrap();
                 wait_until("a record", || {
                     nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
@@ -299,10 +299,7 @@ fn subscribers_that_come_and_go_leave_no_more_than_a_small_budget_can_free() {
             nodes.all[0].0.publish(&nodes.channel, &(topic % 100).to_be_bytes(), &[&[0; 1_000]]).unwrap();
         }
         nodes.all[1] = (wakeful::EngineBuilder::new().build().unwrap(), Counting::default());
-        nodes.all[1]
-            .0
-            .subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at.clone()))
-            .unwrap();
+        nodes.all[1].0.subscribe(Subscriber::new(channel()).filter(b"").publisher(at.clone())).unwrap();
         wait_until("a record", || {
             nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
             nodes.all.iter_mut().for_each(|(engine, host)| _ = engine.turn_for(Duration::ZERO, host));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     ChannelName, Endpoint, LostReason, OwnedEvent, Publisher, PublisherInfo, RouteState, Snapshot,
-    SourceStatus, Subscriber,
+    SourceStatus, Subscriber, Transport,
 };
 
 use crate::tls::{self, Front};
@@ -186,9 +186,9 @@ impl Stage {
     /// Subscribes to publishers by their endpoints. No publisher is ready yet.
     pub fn connected(publishers: usize, filters: &[&[u8]]) -> Self {
         let raws: Vec<_> = (0..publishers).map(|_| RawPublisher::new()).collect();
-        let options = raws
-            .iter()
-            .fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));
+        let options = raws.iter().fold(Subscriber::new(ticks()).filters_later(), |options, raw| {
+            options.publisher(raw.endpoint.clone())
+        });
         let options = filters.iter().fold(options, |options, filter| options.filter(filter));
         Self::of(raws, options)
     }
@@ -354,4 +354,49 @@ pub fn published<'a>(events: impl IntoIterator<Item = &'a OwnedEvent>) -> Vec<(P
         _ => None,
     };
     events.into_iter().filter_map(published).collect()
+}
+
+/// The settings of a publisher or a subscriber, whose queue is bounded once the transport of its engine is known.
+#[derive(Clone)]
+pub struct Queued<T> {
+    on_libzmq: T,
+    on_direct: T,
+}
+
+impl<T> Queued<T> {
+    pub fn on(self, transport: Transport) -> T {
+        if transport == Transport::Direct { self.on_direct } else { self.on_libzmq }
+    }
+}
+
+impl<T: Clone> From<T> for Queued<T> {
+    fn from(settings: T) -> Self {
+        Self { on_libzmq: settings.clone(), on_direct: settings }
+    }
+}
+
+/// Bounds a queue alike on both transports, of which one counts records and the other bytes.
+pub trait WithQueue: Sized {
+    /// Sets `queue_records_max` on libzmq. The direct transport gets the bytes that hold as many records of `record_bytes`, or else its
+    /// least bound. On both, a publisher holds twice the number of `records`.
+    fn with_queue(self, records: u32, record_bytes: usize) -> Queued<Self>;
+}
+
+/// Returns the bound of the direct transport for this many records that each have a message of their own.
+fn queue_bytes(records: u32, record_bytes: usize) -> u64 {
+    (u64::from(records) * (record_bytes as u64 + 256)).max(16 << 10)
+}
+
+impl WithQueue for Publisher {
+    fn with_queue(self, records: u32, record_bytes: usize) -> Queued<Self> {
+        let on_direct = self.clone().queue_bytes_max(queue_bytes(2 * records, record_bytes));
+        Queued { on_libzmq: self.queue_records_max(records), on_direct }
+    }
+}
+
+impl WithQueue for Subscriber {
+    fn with_queue(self, records: u32, record_bytes: usize) -> Queued<Self> {
+        let on_direct = self.clone().queue_bytes_max(queue_bytes(records, record_bytes));
+        Queued { on_libzmq: self.queue_records_max(records), on_direct }
+    }
 }

@@ -66,6 +66,13 @@ pub fn has_rings() -> bool {
     std::env::var(TRANSPORT).is_ok_and(|name| name == "rings")
 }
 
+/// Returns whether all further engines of this test are on the direct transport, so that the ends of a feed agree on numbering.
+pub fn is_all_direct() -> bool {
+    let is_run_direct =
+        || matches!(std::env::var(TRANSPORT).as_deref(), Err(_) | Ok("direct" | "rings" | "tls"));
+    PINNED.get().map_or_else(is_run_direct, |transport| transport == Transport::Direct)
+}
+
 /// Returns whether this test has made an engine that shakes hands only in its turns.
 pub fn has_direct() -> bool {
     HAS_DIRECT.get()

@@ -67,7 +67,7 @@ fn publishers_stay_ready_while_the_store_cannot_be_read() {
     let publisher =
         PublisherDescriptor { endpoint: raw.endpoint.clone(), rid: rid("p"), generation: generation(1) };
     let mut node = Node::new();
-    node.engine.subscribe(Subscriber::new(ticks()).described_publisher(publisher)).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later().described_publisher(publisher)).unwrap();
     raw.subscribed(&mut node, 1, s(0));
     for _ in 0..40 {
         node.engine.registry_unavailable(&TopologyName::Fanout(ticks())).unwrap();

@@ -94,7 +94,7 @@ fn calls_refuse_the_reserved_topic_as_an_argument() {
 
     let refused = node.engine.subscribe(Subscriber::new(ticks()).filter(b"a").filter(TOPIC));
     assert_eq!(refused, Err(RegisterError::ReservedTopic));
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     let mut outbox = node.engine.outbox();
     assert_eq!(outbox.add_filter(&ticks(), TOPIC), Err(RegisterError::ReservedTopic));
     assert_eq!(outbox.remove_filter(&ticks(), TOPIC), Err(RegisterError::ReservedTopic));

@@ -374,7 +374,7 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
         stream.unwrap().0
     };
     let (old_only, moved_only) = (from_ref(&old), from_ref(&moved));
-    let subscriber = || Subscriber::new(ticks()).described_publisher(old.clone());
+    let subscriber = || Subscriber::new(ticks()).filters_later().described_publisher(old.clone());
     // Each case has a first step, then the last list, and the listener where the last publisher of that list is.
     for (first_step, last_list, wanted) in [
         (First::Nothing, from_ref(&newer), 0),
@@ -432,8 +432,9 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
 fn the_snapshot_shows_each_publishers_state_and_last_failure() {
     let mut node = Node::new();
     let raws: Vec<_> = (0..3).map(|_| RawPublisher::new()).collect();
-    let options =
-        raws.iter().fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));
+    let options = raws.iter().fold(Subscriber::new(ticks()).filters_later(), |options, raw| {
+        options.publisher(raw.endpoint.clone())
+    });
     node.engine.subscribe(options).unwrap();
     let of = |node: &Node, raw: &RawPublisher| {
         let intents = node.engine.snapshot().intents;
@@ -488,16 +489,18 @@ fn fixed_endpoints_and_descriptors_do_not_mix() {
     assert!(stage.is_ready(0));
 
     let mut node = Node::new();
-    let options = Subscriber::new(ticks()).publisher(stage.raws[0].endpoint.clone());
+    let options = Subscriber::new(ticks()).filters_later().publisher(stage.raws[0].endpoint.clone());
     assert_eq!(node.engine.subscribe(options.described_publisher(descriptor.clone())), mixed);
     assert!(node.engine.snapshot().intents.is_empty());
 
     // The first list of a subscriber without publishers decides, whatever an earlier subscriber had.
     for has_endpoints in [true, false] {
         let mut node = Node::new();
-        node.engine.subscribe(Subscriber::new(ticks()).described_publisher(descriptor.clone())).unwrap();
+        node.engine
+            .subscribe(Subscriber::new(ticks()).filters_later().described_publisher(descriptor.clone()))
+            .unwrap();
         node.engine.unregister(&Registration::Subscriber(ticks())).unwrap();
-        node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+        node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
         let mut outbox = node.engine.outbox();
         if has_endpoints {
             outbox.set_publisher_endpoints(&ticks(), from_ref(&raw.endpoint)).unwrap();

@@ -155,7 +155,7 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
     let bound =
         publisher.engine.bind_publisher(Publisher::new(ticks.clone(), any()).keys(own.clone())).unwrap();
     let at = Endpoint::try_from(&bound).unwrap().with_key(own.public);
-    subscriber.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
+    subscriber.engine.subscribe(Subscriber::new(ticks).filters_later().publisher(at)).unwrap();
     until(&mut [&mut publisher, &mut subscriber], "ready", |nodes| {
         let _ = nodes[0].pass(s(5));
         !nodes[1].engine.snapshot().sources.is_empty()

@@ -17,16 +17,17 @@ struct Feed {
     accounted: BTreeMap<String, u64>,
 }
 
-fn bounds() -> [Publisher; 2] {
-    let publisher = || Publisher::new(channel(), any_path()).numbered();
-    [publisher().queue_bytes_max(1 << 20, 256 << 10), publisher().queue_records_max(4)]
+/// Returns a publisher that agrees on numbering, and one with the setting.
+fn publishers() -> [Publisher; 2] {
+    let publisher = || Publisher::new(channel(), any_path()).queue_bytes_max(1 << 20);
+    [publisher(), publisher().numbered()]
 }
 
 impl Feed {
     fn new(publisher: Publisher, filters: &[&str]) -> Self {
         let (mut source, mut sink) = (node(), node());
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
-        let subscriber = Subscriber::new(channel()).numbered().report_caught_up().publisher(at);
+        let subscriber = Subscriber::new(channel()).report_caught_up().publisher(at);
         sink.engine
             .subscribe(filters.iter().fold(subscriber, |it, filter| it.filter(filter.as_bytes())))
             .unwrap();
@@ -93,7 +94,7 @@ impl Feed {
 
 #[test]
 fn alarms_on_new_topics_behind_a_burst_are_reported() {
-    for publisher in bounds() {
+    for publisher in publishers() {
         let mut feed = Feed::new(publisher, &[""]);
         feed.fill();
         let before = feed.dropped();
@@ -108,22 +109,23 @@ fn alarms_on_new_topics_behind_a_burst_are_reported() {
 
 #[test]
 fn an_alarm_is_reported_while_the_overload_lasts() {
-    let [in_bytes, _] = bounds();
-    let mut feed = Feed::new(in_bytes, &[""]);
-    feed.fill();
-    feed.publish("alarm");
-    for _ in 0..8 * 50 {
+    for publisher in publishers() {
+        let mut feed = Feed::new(publisher, &[""]);
         feed.fill();
-        let _ = feed.source.pass(ms(20));
-        feed.read();
+        feed.publish("alarm");
+        for _ in 0..8 * 50 {
+            feed.fill();
+            let _ = feed.source.pass(ms(20));
+            feed.read();
+        }
+        assert_eq!(feed.of("alarm"), 1);
     }
-    assert_eq!(feed.of("alarm"), 1);
 }
 
 #[test]
 fn any_number_of_topics_is_reported_before_the_stop_notice() {
     const TOPICS: usize = 30_000;
-    for publisher in bounds() {
+    for publisher in publishers() {
         let mut feed = Feed::new(publisher, &[""]);
         feed.fill();
         for topic in 0..TOPICS {
@@ -143,20 +145,21 @@ fn any_number_of_topics_is_reported_before_the_stop_notice() {
 
 #[test]
 fn a_subscriber_whose_drain_is_complete_has_heard_of_each_drop() {
-    let [in_bytes, _] = bounds();
-    let mut feed = Feed::new(in_bytes, &[""]);
-    feed.fill();
-    feed.publish("alarm");
-    feed.source.engine.send_beacon(&channel()).unwrap();
-    feed.sink.engine.drain(feed.sink.now + s(10)).unwrap();
-    feed.pass(2);
-    assert!(feed.sink.engine.is_drain_complete());
-    assert_eq!(feed.of("alarm"), 1);
+    for publisher in publishers() {
+        let mut feed = Feed::new(publisher, &[""]);
+        feed.fill();
+        feed.publish("alarm");
+        feed.source.engine.send_beacon(&channel()).unwrap();
+        feed.sink.engine.drain(feed.sink.now + s(10)).unwrap();
+        feed.pass(2);
+        assert!(feed.sink.engine.is_drain_complete());
+        assert_eq!(feed.of("alarm"), 1);
+    }
 }
 
 #[test]
 fn only_the_records_since_a_late_filter_are_a_gap() {
-    for publisher in bounds() {
+    for publisher in publishers() {
         let mut feed = Feed::new(publisher, &["flood"]);
         for round in 1..=3 {
             // The filter is new in the first round, and comes back in the others. The second has no jump.
@@ -176,49 +179,51 @@ fn only_the_records_since_a_late_filter_are_a_gap() {
 
 #[test]
 fn a_filter_that_comes_back_is_covered_although_a_later_marker_supersedes_its_own() {
-    let [publisher, _] = bounds();
-    let (mut source, mut sink) = (node(), node());
-    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
-    sink.engine
-        .subscribe(Subscriber::new(channel()).numbered().filter(b"flood").filter(b"alarm").publisher(at))
-        .unwrap();
-    let mut feed = Feed { source, sink, accounted: BTreeMap::new() };
-    feed.pass(4);
-    feed.publish("alarm");
-    feed.pass(1);
-    feed.fill();
-    feed.sink.engine.remove_filter(&channel(), b"alarm").unwrap();
-    for filter in [&b"alarm"[..], b"other"] {
-        feed.sink.engine.add_filter(&channel(), filter).unwrap();
-        feed.sink.engine.flush();
-        settle(&mut [&mut feed.source]);
-        if filter == b"alarm" {
-            feed.publish("alarm");
+    for publisher in publishers() {
+        let (mut source, mut sink) = (node(), node());
+        let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
+        sink.engine
+            .subscribe(Subscriber::new(channel()).filter(b"flood").filter(b"alarm").publisher(at))
+            .unwrap();
+        let mut feed = Feed { source, sink, accounted: BTreeMap::new() };
+        feed.pass(4);
+        feed.publish("alarm");
+        feed.pass(1);
+        feed.fill();
+        feed.sink.engine.remove_filter(&channel(), b"alarm").unwrap();
+        for filter in [&b"alarm"[..], b"other"] {
+            feed.sink.engine.add_filter(&channel(), filter).unwrap();
+            feed.sink.engine.flush();
+            settle(&mut [&mut feed.source]);
+            if filter == b"alarm" {
+                feed.publish("alarm");
+            }
         }
+        while feed.source.engine.snapshot().subscribers[0].queued > 0 {
+            feed.read();
+            settle(&mut [&mut feed.source]);
+        }
+        feed.fill();
+        (0..5).for_each(|_| feed.publish("alarm"));
+        feed.pass(6);
+        assert!(feed.of("alarm") >= 6, "{:?}", feed.accounted);
     }
-    while feed.source.engine.snapshot().subscribers[0].queued > 0 {
-        feed.read();
-        settle(&mut [&mut feed.source]);
-    }
-    feed.fill();
-    (0..5).for_each(|_| feed.publish("alarm"));
-    feed.pass(6);
-    assert!(feed.of("alarm") >= 6, "{:?}", feed.accounted);
 }
 
 #[test]
 fn a_retained_record_that_is_dropped_and_forgotten_is_in_a_gap() {
-    let [in_bytes, _] = bounds();
-    let mut feed = Feed::new(in_bytes.retain_latest(8 << 20), &[""]);
-    feed.fill();
-    feed.publish("forgotten");
-    feed.publish("forgotten");
-    feed.source.engine.publish(&channel(), b"staged", &[b"1"]).unwrap();
-    for topic in [&b"forgotten"[..], b"staged"] {
-        assert!(feed.source.engine.forget_retained(&channel(), topic).unwrap());
+    for publisher in publishers() {
+        let mut feed = Feed::new(publisher.retain_latest(8 << 20), &[""]);
+        feed.fill();
+        feed.publish("forgotten");
+        feed.publish("forgotten");
+        feed.source.engine.publish(&channel(), b"staged", &[b"1"]).unwrap();
+        for topic in [&b"forgotten"[..], b"staged"] {
+            assert!(feed.source.engine.forget_retained(&channel(), topic).unwrap());
+        }
+        feed.source.engine.send_beacon(&channel()).unwrap();
+        feed.source.engine.flush();
+        feed.pass(6);
+        assert_eq!(["forgotten", "staged"].map(|topic| feed.of(topic)), [2, 1]);
     }
-    feed.source.engine.send_beacon(&channel()).unwrap();
-    feed.source.engine.flush();
-    feed.pass(6);
-    assert_eq!(["forgotten", "staged"].map(|topic| feed.of(topic)), [2, 1]);
 }

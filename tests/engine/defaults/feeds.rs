@@ -8,19 +8,19 @@ use super::{node, node_with};
 const MIB: usize = 1 << 20;
 
 fn publisher() -> Publisher {
-    Publisher::new(channel(), any_path()).numbered()
+    Publisher::new(channel(), any_path())
 }
 
 /// Returns a publisher, and a subscriber of all its topics that is ready.
 fn feed(mut source: Node, publisher: Publisher) -> (Node, Node) {
     let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
     let mut sink = node();
-    sink.engine.subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at)).unwrap();
+    sink.engine.subscribe(Subscriber::new(channel()).filter(b"").publisher(at)).unwrap();
     until(&mut [&mut sink, &mut source], "the publisher", |nodes| {
         nodes[1].now += ms(15);
         !nodes[0].events().is_empty()
     });
-    // A numbered publisher announces itself for some seconds.
+    // A publisher with `numbered()` announces itself for some seconds.
     for _ in 0..4 {
         let _ = source.pass(ms(1_000));
         settle(&mut [&mut source, &mut sink]);
@@ -84,24 +84,16 @@ fn the_queue_to_a_slow_subscriber_is_full_at_64_mib() {
 
 #[test]
 fn an_explicit_bound_replaces_the_64_mib() {
-    let cases = [
-        (None, publisher().queue_bytes_max(8 << 20, 2 << 20), 100_000, 84),
-        (None, publisher().queue_records_max(40), MIB, 80),
-        (None, publisher().queue_records_max(40).queue_bytes_max(8 << 20, 2 << 20), 100_000, 4),
-        (Some(1_000), publisher(), 10_000, 2_000),
-    ];
-    for (at, (on_engine, publisher, bytes, fitting)) in cases.into_iter().enumerate() {
-        let source = node_with(|builder| {
-            on_engine.into_iter().fold(builder, wakeful::EngineBuilder::published_records_max)
-        });
-        let (mut source, _sink) = feed(source, publisher);
-        assert_eq!(flood(&mut source, fitting + 16 * MIB / bytes, bytes), fitting, "case {at}");
+    for (bound, bytes, fitting) in [(8 << 20, 100_000, 84), (80 << 20, MIB, 80), (16 << 10, 10_000, 2)] {
+        let (mut source, _sink) = feed(node(), publisher().queue_bytes_max(bound));
+        assert_eq!(flood(&mut source, fitting + 16 * MIB / bytes, bytes), fitting, "{bound} bytes");
     }
 }
 
 #[test]
 fn a_large_limit_on_records_does_not_make_small_ones_leave_singly() {
-    let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(256 << 20, 64 << 20));
+    let (mut source, mut sink) =
+        feed(node(), publisher().queue_bytes_max(256 << 20).message_bytes_max(64 << 20));
     for topic in 0..100_u32 {
         source.engine.publish(&channel(), &topic.to_be_bytes(), &[b"1"]).unwrap();
     }
@@ -113,10 +105,10 @@ fn a_large_limit_on_records_does_not_make_small_ones_leave_singly() {
 #[test]
 fn a_small_queue_drops_nothing_for_an_idle_subscriber_whose_write_the_budget_defers() {
     let mut source = node_with(|builder| builder.strict_budget(true));
-    let bound = source.engine.bind_publisher(publisher().queue_bytes_max(128 << 10, 4 << 10)).unwrap();
+    let bound = source.engine.bind_publisher(publisher().queue_bytes_max(128 << 10)).unwrap();
     let mut sinks = [(); 8].map(|()| node());
     for sink in &mut sinks {
-        let subscriber = Subscriber::new(channel()).numbered().filter(b"");
+        let subscriber = Subscriber::new(channel()).filter(b"");
         sink.engine.subscribe(subscriber.publisher(Endpoint::try_from(&bound).unwrap())).unwrap();
         until(&mut [sink, &mut source], "the publisher", |nodes| {
             nodes[1].now += ms(15);
@@ -165,7 +157,7 @@ fn a_record_that_is_larger_than_the_queue_gets_through_and_shuts_out_no_other() 
 fn a_slow_subscriber_gets_records_of_each_size() {
     let payload = vec![0; MIB];
     for round in [&[MIB, 50][..], &[MIB, 20_000], &[60_000, 60_000, 60_000, 60_000, 60_000, MIB]] {
-        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(8 << 20, 2 << 20));
+        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(8 << 20));
         let (mut late, mut read, mut published) = (vec![0; round.len()], 0, 0);
         for number in 0..200 {
             for (topic, bytes) in (0..).zip(round) {
@@ -229,7 +221,7 @@ fn try_publish_loses_no_record_of_any_size_and_stays_within_the_bound() {
     const RECORDS: usize = 400;
     for seed in 1..=6 {
         let (mut dice, has_flood) = (Dice(seed), seed % 2 == 0);
-        let bounded = publisher().queue_bytes_max(BOUND as u64, (BOUND / 4) as u32);
+        let bounded = publisher().queue_bytes_max(BOUND as u64);
         let (mut source, mut sink) = feed(node(), bounded);
         let largest = BOUND / 4 - 1;
         let sizes = (0..RECORDS).map(|_| dice.index(largest) >> (dice.index(3) * 6)).collect::<Vec<_>>();
@@ -263,7 +255,7 @@ fn try_publish_loses_no_record_of_any_size_and_stays_within_the_bound() {
 fn between_turns_a_queue_is_written_to_a_subscriber_that_reads_again() {
     // The second backlog has overflowed the queue.
     for backlog_mib in [12, 24] {
-        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(16 << 20, 1 << 20));
+        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(16 << 20));
         assert!(flood(&mut source, backlog_mib * 16, 64 << 10) > 0);
         for _ in 0..200 {
             settle(&mut [&mut sink]);
@@ -285,8 +277,9 @@ fn beat(source: &mut Node) {
 
 #[test]
 fn a_queue_that_drops_records_still_takes_the_heartbeat_that_reveals_the_loss() {
-    for has_shrunk in [false, true] {
-        let (mut source, mut sink) = feed(node(), publisher());
+    for (has_shrunk, is_numbered) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (mut source, mut sink) =
+            feed(node(), if is_numbered { publisher().numbered() } else { publisher() });
         source.engine.publish(&channel(), b"quiet", &[b"1"]).unwrap();
         flood(&mut source, 80, MIB);
         if has_shrunk {
@@ -297,13 +290,13 @@ fn a_queue_that_drops_records_still_takes_the_heartbeat_that_reveals_the_loss() 
         settle(&mut [&mut source, &mut sink]);
         let is_its_gap =
             |it: &OwnedEvent| matches!(it, OwnedEvent::Gap { topic, .. } if topic[..] == *b"quiet");
-        assert!(sink.events().iter().any(is_its_gap), "has shrunk: {has_shrunk}");
+        assert!(sink.events().iter().any(is_its_gap), "has shrunk: {has_shrunk}, is numbered: {is_numbered}");
     }
 }
 
 #[test]
 fn heartbeats_cannot_keep_a_queue_dropping() {
-    let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(16 << 20, 1 << 20));
+    let (mut source, mut sink) = feed(node(), publisher().numbered().queue_bytes_max(16 << 20));
     flood(&mut source, 50_000, 1);
     settle(&mut [&mut source, &mut sink]);
     flood(&mut source, 48, MIB / 2);
@@ -336,7 +329,8 @@ fn a_queue_that_drops_is_written_within_a_strict_budget() {
 #[test]
 fn a_gap_is_reported_although_the_counts_of_all_topics_exceed_the_queue() {
     const TOPICS: u32 = 50_000;
-    for publisher in [publisher().queue_bytes_max(128 << 10, 4 << 10), publisher().queue_records_max(2)] {
+    for publisher in [publisher(), publisher().numbered()] {
+        let publisher = publisher.queue_bytes_max(128 << 10);
         let (mut source, mut sink) = feed(node_with(|builder| builder.strict_budget(true)), publisher);
         for topic in 0..TOPICS {
             source.engine.publish(&channel(), &topic.to_be_bytes(), &[b"1"]).unwrap();

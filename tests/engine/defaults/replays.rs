@@ -41,8 +41,7 @@ impl Flood {
         [published_per_second, taken_per_second]: [usize; 2],
     ) -> Self {
         let mut source = node();
-        let publisher =
-            Publisher::new(channel(), at).numbered().retain_latest(64 << 20).queue_bytes_max(bound, 4 << 10);
+        let publisher = Publisher::new(channel(), at).retain_latest(64 << 20).queue_bytes_max(bound);
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         Self {
             source,
@@ -60,7 +59,7 @@ impl Flood {
     }
 
     fn subscribe(&mut self) {
-        let subscriber = Subscriber::new(channel()).numbered().filter(b"").report_caught_up();
+        let subscriber = Subscriber::new(channel()).filter(b"").report_caught_up();
         self.sink.engine.subscribe(subscriber.publisher(self.at.clone())).unwrap();
     }
 

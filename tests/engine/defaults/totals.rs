@@ -28,9 +28,9 @@ struct Reader {
 impl Reader {
     /// Returns whether it has had any work.
     fn read(&mut self) -> bool {
-        let mut host = host_fn(|event, outbox| match event {
-            Event::Published { topic, .. } => {
-                self.numbers.insert((topic.to_vec(), outbox.sequence().unwrap().number));
+        let mut host = host_fn(|event, _| match event {
+            Event::Published { topic, sequence, .. } => {
+                self.numbers.insert((topic.to_vec(), sequence.unwrap().number));
             }
             Event::Gap { missed, .. } => self.missed += missed as usize,
             Event::CaughtUp { .. } => self.has_caught_up = true,
@@ -46,22 +46,26 @@ impl Reader {
 
 impl Scene {
     fn new(bound: usize, record_bytes: usize, retains: bool) -> Self {
-        let publisher =
-            Publisher::new(channel(), any_path()).numbered().queue_bytes_max(bound as u64, 256 << 10);
-        let publisher = if retains { publisher.retain_latest(8 << 20) } else { publisher };
+        let publisher = Publisher::new(channel(), any_path());
+        Self::of(if retains { publisher.retain_latest(8 << 20) } else { publisher }, bound, record_bytes)
+    }
+
+    fn of(publisher: Publisher, bound: usize, record_bytes: usize) -> Self {
         let mut source = node();
-        let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
+        let at = Endpoint::try_from(
+            &source.engine.bind_publisher(publisher.queue_bytes_max(bound as u64)).unwrap(),
+        )
+        .unwrap();
         Self { source, at, payload: vec![0; record_bytes], fitting: bound / record_bytes }
     }
 
     fn join(&mut self, filter: &[u8]) -> Reader {
-        self.join_with(node(), filter)
+        self.join_with(node(), Subscriber::new(channel()).filter(filter))
     }
 
-    fn join_with(&mut self, node: Node, filter: &[u8]) -> Reader {
+    fn join_with(&mut self, node: Node, subscriber: Subscriber) -> Reader {
         let mut reader = Reader { node, numbers: BTreeSet::new(), missed: 0, has_caught_up: false };
-        let subscriber = Subscriber::new(channel()).numbered().report_caught_up().filter(filter);
-        reader.node.engine.subscribe(subscriber.publisher(self.at.clone())).unwrap();
+        reader.node.engine.subscribe(subscriber.report_caught_up().publisher(self.at.clone())).unwrap();
         until(&mut [&mut self.source], "the filter is in force", |nodes| {
             nodes[0].now += ms(15);
             reader.read();
@@ -169,9 +173,9 @@ fn a_retained_topic_that_a_cut_has_dropped_comes_again_before_caught_up() {
 
 #[test]
 fn a_numbered_subscriber_that_takes_no_names_keeps_its_backlog() {
-    let mut scene = Scene::new(4 * MIB, 50_000, false);
-    let mut first =
-        scene.join_with(node_with(|it| it.transport(Transport::Libzmq).published_records_max(2)), b"");
+    let mut scene = Scene::of(Publisher::new(channel(), any_path()).numbered(), 4 * MIB, 50_000);
+    let subscriber = Subscriber::new(channel()).numbered().filter(b"").queue_records_max(2);
+    let mut first = scene.join_with(node_with(|it| it.transport(Transport::Libzmq)), subscriber);
     // libzmq's thread takes a few more records out of the socket.
     for _ in 0..2 {
         scene.fill_sockets(&[b"flood"]);

@@ -87,7 +87,7 @@ fn keys_are_refused_with_an_error_that_names_the_remedy() {
         engine.serve(Server::new(channel(), rid("a"), any()).keys(keys.clone())).err(),
         engine.bind_publisher(Publisher::new(ticks(), any()).keys(keys.clone())).err(),
         engine.join(listening("a").keys(keys)).err(),
-        engine.subscribe(Subscriber::new(ticks()).publisher(keyed.clone())).err(),
+        engine.subscribe(Subscriber::new(ticks()).filters_later().publisher(keyed.clone())).err(),
         engine.connect(Client::new(channel(), rid("a")).server(keyed.clone())).err(),
         engine
             .connect(Client::new(channel(), rid("a")).server(plain))

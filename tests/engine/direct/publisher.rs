@@ -1,7 +1,7 @@
 //! A publisher on the direct transport knows each of its subscribers.
 
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber, SubscriberStatus};
-use wakeful_testkit::fanout::{TOPIC, published, ticks};
+use wakeful_testkit::fanout::{TOPIC, WithQueue, published, ticks};
 use wakeful_testkit::stream::STEP;
 use wakeful_testkit::zmtp::record;
 use wakeful_testkit::{Node, any, arrive, claim, ms, s, seeded, transport, until};
@@ -41,7 +41,7 @@ fn a_publisher_that_stops_while_it_waits_for_filters_has_no_turn_due() {
 #[test]
 fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
     const RECORDS: usize = 3000;
-    let (mut node, at) = publisher(|it| it.queue_records_max(50));
+    let (mut node, at) = publisher(|it| it.with_queue(50, 8_000).on(wakeful::Transport::Direct));
     let mut wires = [&b"t"[..], b"t", b"t1"].map(|prefix| {
         let mut wire = Wire::met(&mut node, &at, "SUB");
         wire.write(&mut node, &filter(true, prefix));

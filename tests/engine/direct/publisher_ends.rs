@@ -26,13 +26,13 @@ fn joined(mut source: Node, publisher: Publisher, subscriber: Subscriber) -> [No
     [source, sink]
 }
 
-fn classic(source: Node) -> [Node; 2] {
+fn default_ends(source: Node) -> [Node; 2] {
     joined(source, Publisher::new(ticks(), any_path()), Subscriber::new(ticks()))
 }
 
 /// Returns a publisher with more records than the sockets take, and its subscriber, which has read none.
 fn with_backlog(source: Node) -> [Node; 2] {
-    let [mut source, sink] = classic(source);
+    let [mut source, sink] = default_ends(source);
     (0..RECORDS).for_each(|_| source.engine.publish(&ticks(), b"t", &[&[7; 20_000]]).unwrap());
     [source, sink]
 }
@@ -185,23 +185,25 @@ fn a_host_that_waits_without_a_time_out_wakes_for_the_deadline_and_for_the_last_
 }
 
 #[test]
-fn a_numbered_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
-    let publisher = Publisher::new(ticks(), any_path()).numbered().queue_records_max(2);
-    let [mut source, mut sink] = joined(node_with(seeded()), publisher, Subscriber::new(ticks()).numbered());
-    let mut total = 0;
-    while dropped(&source) < 1_000 {
-        let mut outbox = source.engine.outbox();
-        (0..100).for_each(|_| outbox.publish(&ticks(), b"t", &[&[7; 1_000]]).unwrap());
-        drop(outbox);
-        source.engine.send_beacon(&ticks()).unwrap();
-        total += 100;
+fn a_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
+    let agreeing = || Publisher::new(ticks(), any_path()).queue_bytes_max(128 << 10);
+    for publisher in [agreeing(), agreeing().numbered()] {
+        let [mut source, mut sink] = joined(node_with(seeded()), publisher, Subscriber::new(ticks()));
+        let mut total = 0;
+        while dropped(&source) < 1_000 {
+            let mut outbox = source.engine.outbox();
+            (0..100).for_each(|_| outbox.publish(&ticks(), b"t", &[&[7; 1_000]]).unwrap());
+            drop(outbox);
+            source.engine.send_beacon(&ticks()).unwrap();
+            total += 100;
+        }
+        let counted = dropped(&source);
+        assert_eq!([metric(&source), source.engine.snapshot().subscribers[0].dropped], [counted; 2]);
+        source.engine.drain(source.now + s(60)).unwrap();
+        let _ = source.pass(s(1));
+        assert_eq!(read_to_the_end(&mut [&mut sink, &mut source]), (LostReason::Orderly, total - counted));
+        assert_eq!((sink.engine.snapshot().counters.published_missed, dropped(&source)), (counted, counted));
     }
-    let counted = dropped(&source);
-    assert_eq!([metric(&source), source.engine.snapshot().subscribers[0].dropped], [counted; 2]);
-    source.engine.drain(source.now + s(60)).unwrap();
-    let _ = source.pass(s(1));
-    assert_eq!(read_to_the_end(&mut [&mut sink, &mut source]), (LostReason::Orderly, total - counted));
-    assert_eq!((sink.engine.snapshot().counters.published_missed, dropped(&source)), (counted, counted));
 }
 
 /// The host makes no turn, so nothing but a full batch is ever written.
@@ -210,7 +212,7 @@ fn a_numbered_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
 fn bursts_that_wait_for_an_empty_queue_lose_nothing_under_deferred_flushing() {
     let builder = transport::builder_on(Transport::Direct, seeded());
     let source = Node::of(builder.deferred_flush(true).build().unwrap());
-    let [mut source, _sink] = classic(source);
+    let [mut source, _sink] = default_ends(source);
     while source.engine.reach(&ticks(), b"t").unwrap().queued == 0 {
         let mut outbox = source.engine.outbox();
         (0..1_000).for_each(|_| outbox.publish(&ticks(), b"t", &[&[7; 8]]).unwrap());

@@ -6,7 +6,7 @@ use wakeful_testkit::*;
 
 fn subscriber(endpoints: &[&Endpoint], filters: &[&[u8]]) -> Node {
     let mut node = Node::new();
-    let mut options = Subscriber::new(ticks());
+    let mut options = Subscriber::new(ticks()).filters_later();
     for endpoint in endpoints {
         options = options.publisher((*endpoint).clone());
     }

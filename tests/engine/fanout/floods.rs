@@ -6,7 +6,7 @@ use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
-use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
+use wakeful_testkit::fanout::{PAYLOAD, TOPIC, WithQueue, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
 use wakeful_testkit::{Config, Node, Watchdog, ms, s, spend};
 
@@ -56,9 +56,9 @@ impl Field {
         let options = options.publisher(loud.endpoint.clone()).publisher(quiet.endpoint.clone());
         // The queue has room for a whole batch even while libzmq still counts half of the queue as used.
         // Records of 1 MiB then take 140 MiB at most.
-        let published_records_max = 2 * BATCH as u16;
-        let mut node = Node::with(Config { published_records_max, seed: Some(1), ..Config::default() });
-        node.engine.subscribe(options).unwrap();
+        let options = options.with_queue(2 * BATCH as u32, body);
+        let mut node = Node::with(Config { seed: Some(1), ..Config::default() });
+        node.engine.subscribe(options.on(node.engine.transport())).unwrap();
         let mut streams = [&loud, &quiet].map(|trap| trap.met(&mut node));
         for stream in &mut streams {
             stream.write_all(&record(&[TOPIC, PAYLOAD])).unwrap();

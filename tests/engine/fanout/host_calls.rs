@@ -6,8 +6,8 @@ use wakeful::{
     Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Publisher, PublisherDescriptor,
     Subscriber,
 };
-use wakeful_testkit::fanout::{RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
-use wakeful_testkit::{Config, Node, arrive, generation, ms, rid, settle, until};
+use wakeful_testkit::fanout::{RawPublisher, RawSubscriber, Stage, TOPIC, WithQueue, publisher_node, ticks};
+use wakeful_testkit::{Node, arrive, generation, ms, rid, settle, until};
 
 fn described(raw: &RawPublisher) -> PublisherDescriptor {
     PublisherDescriptor { endpoint: raw.endpoint.clone(), rid: rid("p"), generation: generation(1) }
@@ -22,7 +22,7 @@ fn would_wake(node: &Node) -> bool {
 #[test]
 fn publishers_named_between_turns_wake_a_waiting_host() {
     let mut node = Node::new();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     wakeful_testkit::until(&mut [&mut node], "no wake-up is pending", |nodes| !would_wake(nodes[0]));
     let mut raw = RawPublisher::new();
     node.engine.outbox().set_publisher_descriptors(&ticks(), &[described(&raw)]).unwrap();
@@ -92,8 +92,8 @@ fn all_filters_reach_the_publisher_even_if_they_exceed_its_queue() {
     let filters: Vec<[u8; 4]> = (0..3_000_u32).map(u32::to_be_bytes).collect();
     let options = Subscriber::new(ticks()).publisher(raw.endpoint.clone());
     let options = filters.iter().fold(options, |options, filter| options.filter(filter));
-    let mut node = Node::with(Config { published_records_max: 2, ..wakeful_testkit::seeded() });
-    node.engine.subscribe(options).unwrap();
+    let mut node = Node::new();
+    node.engine.subscribe(options.with_queue(2, 0).on(node.engine.transport())).unwrap();
     let mut stage = Stage::with(node, vec![raw]);
     stage.until("all filters arrive", |stage| stage.raws[0].hear().len() == 3_001);
     // The engine subscribes to the beacon last. So a beacon that arrives proves that the filters are in
@@ -111,7 +111,7 @@ fn all_filters_reach_the_publisher_even_if_they_exceed_its_queue() {
 fn a_publisher_removed_and_named_again_at_once_is_dialled_once_more() {
     let raw = RawPublisher::new();
     let descriptor = described(&raw);
-    let options = Subscriber::new(ticks()).described_publisher(descriptor.clone());
+    let options = Subscriber::new(ticks()).filters_later().described_publisher(descriptor.clone());
     let mut stage = Stage::of(vec![raw], options);
     stage.beacon(0);
     for turns in [0, 1] {
@@ -154,7 +154,7 @@ fn a_stopped_publisher_sends_nothing_more_and_is_lost_at_once() {
     let subscriber = RawSubscriber::new(&endpoint, &[b""], 1_000);
     subscriber.join(&mut node, b"join");
     let mut hearer = Node::new();
-    hearer.engine.subscribe(Subscriber::new(ticks()).publisher(endpoint)).unwrap();
+    hearer.engine.subscribe(Subscriber::new(ticks()).filters_later().publisher(endpoint)).unwrap();
     until(&mut [&mut hearer, &mut node], "the publisher is ready", |nodes| {
         nodes[1].now += ms(100);
         !nodes[0].inbox.events.is_empty()
@@ -163,9 +163,11 @@ fn a_stopped_publisher_sends_nothing_more_and_is_lost_at_once() {
     node.engine.stop(&mut node.inbox);
     // Records that were published before the stop still leave.
     subscriber.up_to(&[b"last".to_vec()]);
+    let is_agreed = node.is_direct() && hearer.is_direct();
     until(&mut [&mut hearer], "lost", |nodes| {
-        let transport = LostReason::Transport;
-        matches!(nodes[0].inbox.events[..], [_, OwnedEvent::PublisherLost { reason, .. }] if reason == transport)
+        // Only a subscriber that has agreed on numbering gets the notice of the stop.
+        let expected = if is_agreed { LostReason::Orderly } else { LostReason::Transport };
+        matches!(nodes[0].inbox.events[..], [_, OwnedEvent::PublisherLost { reason, .. }] if reason == expected)
     });
     for _ in 0..60 {
         let _ = node.pass(ms(900));
@@ -182,7 +184,10 @@ fn two_generations_of_one_rid_are_two_publishers() {
     let raws = vec![RawPublisher::new(), RawPublisher::new()];
     let mut descriptors: Vec<_> = raws.iter().map(described).collect();
     descriptors[1].generation = generation(2);
-    let options = descriptors.iter().cloned().fold(Subscriber::new(ticks()), Subscriber::described_publisher);
+    let options = descriptors
+        .iter()
+        .cloned()
+        .fold(Subscriber::new(ticks()).filters_later(), Subscriber::described_publisher);
     let mut stage = Stage::of(raws, options);
     stage.beacon(0);
     stage.beacon(1);
@@ -223,9 +228,10 @@ fn a_paused_host_still_gets_published_records() {
 /// The subscriber's queue holds two records. ZeroMQ sends each record on at once, so the queue is never full.
 #[test]
 fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
-    let mut publisher = Node::with(Config { published_records_max: 2, ..wakeful_testkit::seeded() });
+    let mut publisher = Node::new();
     let any = "tcp://127.0.0.1:0".parse().unwrap();
-    let bound = publisher.engine.bind_publisher(Publisher::new(ticks(), any)).unwrap();
+    let short = Publisher::new(ticks(), any).with_queue(2, 8_192);
+    let bound = publisher.engine.bind_publisher(short.on(publisher.engine.transport())).unwrap();
     let mut subscriber = Node::new();
     let options = Subscriber::new(ticks()).publisher(Endpoint::try_from(&bound).unwrap()).filter(b"");
     subscriber.engine.subscribe(options).unwrap();
@@ -237,7 +243,7 @@ fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
     let is_record = |event: &&OwnedEvent| matches!(event, OwnedEvent::Published { .. });
     let mut outbox = publisher.engine.outbox();
     for _ in 0..20 {
-        outbox.publish(&ticks(), b"t", &[b"record"]).unwrap();
+        outbox.publish(&ticks(), b"t", &[&[0; 8_192]]).unwrap();
         arrive();
     }
     drop(outbox);

@@ -191,7 +191,7 @@ fn a_full_publisher_refuses_each_further_subscriber_until_one_leaves() {
         transport::pin(pair.1);
         let mut sinks: Vec<Node> = (0..12).map(|_| Node::new()).collect();
         for sink in &mut sinks {
-            let subscriber = Subscriber::new(ticks()).publisher(at.clone());
+            let subscriber = Subscriber::new(ticks()).filters_later().publisher(at.clone());
             sink.engine.subscribe(secret.iter().cloned().fold(subscriber, Subscriber::secret)).unwrap();
         }
         let is_ready = |node: &Node| node.engine.snapshot().topologies[0].ready == 1;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use wakeful::{OwnedEvent, Publisher, RouteState, Subscriber, host_fn};
 use wakeful_testkit::fanout::{
-    PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
+    PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, WithQueue, published, publisher_node, ticks,
 };
 use wakeful_testkit::steps::reasons;
-use wakeful_testkit::{Config, Node, Sleeps, any, arrive, ms, s, seeded, settle, spend, transport, until};
+use wakeful_testkit::{Config, Node, Sleeps, any, arrive, ms, s, settle, spend, transport, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
@@ -118,8 +118,9 @@ fn a_slow_subscriber_costs_the_fast_one_no_beacon() {
 /// Reported in eclipse-zenoh/zenoh#2585.
 #[test]
 fn a_frozen_subscriber_does_not_delay_a_healthy_one() {
-    let mut node = Node::with(Config { published_records_max: 50, ..seeded() });
-    let bound = node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap();
+    let mut node = Node::new();
+    let publisher = Publisher::new(ticks(), any()).with_queue(50, 8_192);
+    let bound = node.engine.bind_publisher(publisher.on(node.engine.transport())).unwrap();
     let [_frozen, healthy] = [1, 1_000].map(|queue| {
         let subscriber = RawSubscriber::new(&(&bound).try_into().unwrap(), &[b""], queue);
         subscriber.join(&mut node, b"join");
@@ -165,8 +166,8 @@ fn a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
         publish(&raw);
     }
     let options = Subscriber::new(ticks()).publisher(raw.endpoint.clone()).filter(b"t");
-    let mut node = Node::with(Config { published_records_max: 500, ..seeded() });
-    node.engine.subscribe(options).unwrap();
+    let mut node = Node::new();
+    node.engine.subscribe(options.with_queue(500, 8_192).on(node.engine.transport())).unwrap();
     let mut stage = Stage::with(node, vec![raw]);
     assert!(!stage.is_ready(0));
     stage.until("400 records arrive", |stage| {

@@ -108,8 +108,6 @@ fn a_setting_out_of_bounds_is_refused_and_the_error_gives_its_name_and_bounds() 
         ("queue_frames_max", Config { queue_frames_max: 1, ..default() }, "2 to 10000"),
         ("queue_frames_max", Config { queue_frames_max: 10_001, ..default() }, "2 to 10000"),
         ("snapshot_entries_max", Config { snapshot_entries_max: 0, ..default() }, "1 to 1000000"),
-        ("published_records_max", Config { published_records_max: 1, ..default() }, "2 to 10000"),
-        ("published_records_max", Config { published_records_max: 10_001, ..default() }, "2 to 10000"),
         ("connections_max", Config { connections_max: 0, ..default() }, "1 to 1000000"),
         ("connections_max", Config { connections_max: 1_000_001, ..default() }, "1 to 1000000"),
         ("requests_max", Config { requests_max: 0, ..default() }, "1 to 16777216"),

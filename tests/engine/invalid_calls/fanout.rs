@@ -39,12 +39,12 @@ fn an_empty_channel_a_zero_generation_and_an_undialable_endpoint_cannot_be_const
 #[test]
 fn a_second_publisher_or_subscriber_of_a_channel_is_refused() {
     let (mut node, _) = publisher_node();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     refused(&mut node, RegisterError::SecondPublisher { channel: ticks() }, |engine| {
         engine.bind_publisher(Publisher::new(ticks(), any()))
     });
     refused(&mut node, RegisterError::SecondSubscriber { channel: ticks() }, |engine| {
-        engine.subscribe(Subscriber::new(ticks()).publisher(endpoint(9)))
+        engine.subscribe(Subscriber::new(ticks()).filters_later().publisher(endpoint(9)))
     });
 }
 
@@ -67,13 +67,16 @@ fn an_endpoint_named_twice_is_refused() {
     let twice =
         || RegisterError::EndpointTwice { topology: TopologyName::Fanout(ticks()), endpoint: endpoint(9) };
     refused(&mut node, twice(), |engine| {
-        engine.subscribe(Subscriber::new(ticks()).publisher(endpoint(9)).publisher(endpoint(9)))
+        engine
+            .subscribe(Subscriber::new(ticks()).filters_later().publisher(endpoint(9)).publisher(endpoint(9)))
     });
     refused(&mut node, twice(), |engine| {
-        let options = Subscriber::new(ticks()).described_publisher(descriptor(9, 1));
+        let options = Subscriber::new(ticks()).filters_later().described_publisher(descriptor(9, 1));
         engine.subscribe(options.described_publisher(descriptor(9, 2)))
     });
-    node.engine.subscribe(Subscriber::new(ticks()).described_publisher(descriptor(7, 1))).unwrap();
+    node.engine
+        .subscribe(Subscriber::new(ticks()).filters_later().described_publisher(descriptor(7, 1)))
+        .unwrap();
     refused(&mut node, twice(), |engine| {
         engine.outbox().set_publisher_descriptors(&ticks(), &[descriptor(9, 1), descriptor(9, 2)])
     });
@@ -90,14 +93,14 @@ fn a_channel_that_is_not_registered_is_refused() {
     refused(&mut node, unknown(), |engine| engine.outbox().remove_filter(&ticks(), b"t"));
     refused(&mut node, unknown(), |engine| engine.outbox().set_publisher_descriptors(&ticks(), &[]));
     let mut node = Node::new();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     refused(&mut node, SendError::UnknownChannel, |engine| engine.outbox().publish(&ticks(), b"t", &[]));
 }
 
 #[test]
 fn the_reserved_topic_and_too_many_parts_are_refused() {
     let (mut node, _) = publisher_node();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     refused(&mut node, SendError::ReservedTopic, |engine| engine.outbox().publish(&ticks(), TOPIC, &[]));
     refused(&mut node, SendError::TooManyParts { parts: 255 }, |engine| {
         engine.outbox().publish(&ticks(), b"t", &[&b""[..]; 255])
@@ -114,17 +117,19 @@ fn a_record_size_limit_of_1_to_4095_bytes_is_refused() {
     let mut node = Node::new();
     for bytes in [1, 100, MESSAGE_BYTES_MIN - 1] {
         refused(&mut node, RegisterError::MessageLimit { bytes }, |engine| {
-            engine.subscribe(Subscriber::new(ticks()).message_bytes_max(bytes))
+            engine.subscribe(Subscriber::new(ticks()).filters_later().message_bytes_max(bytes))
         });
     }
-    node.engine.subscribe(Subscriber::new(ticks()).message_bytes_max(MESSAGE_BYTES_MIN)).unwrap();
+    node.engine
+        .subscribe(Subscriber::new(ticks()).filters_later().message_bytes_max(MESSAGE_BYTES_MIN))
+        .unwrap();
 }
 
 /// A filter of 16 KiB overflowed a stack of 2 MiB inside libzmq.
 #[test]
 fn a_filter_of_more_than_128_bytes_is_refused() {
     let mut node = Node::new();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     let other = || Subscriber::new(ChannelName::new("other").unwrap());
     for bytes in [FILTER_BYTES_MAX + 1, 16 << 10, 64 << 20] {
         let (filter, error) = (vec![0; bytes], RegisterError::FilterTooLong { bytes });
@@ -137,12 +142,12 @@ fn a_filter_of_more_than_128_bytes_is_refused() {
 #[test]
 fn after_the_stop_every_call_is_refused() {
     let (mut node, _) = publisher_node();
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     node.engine.stop(&mut node.inbox);
     let _ = node.turn();
     let stopped = || RegisterError::ShuttingDown;
     refused(&mut node, stopped(), |engine| engine.bind_publisher(Publisher::new(ticks(), any())));
-    refused(&mut node, stopped(), |engine| engine.subscribe(Subscriber::new(ticks())));
+    refused(&mut node, stopped(), |engine| engine.subscribe(Subscriber::new(ticks()).filters_later()));
     refused(&mut node, stopped(), |engine| engine.outbox().add_filter(&ticks(), b"t"));
     refused(&mut node, stopped(), |engine| engine.outbox().remove_filter(&ticks(), b"t"));
     refused(&mut node, stopped(), |engine| {

@@ -23,7 +23,7 @@ fn without_curve_keys_are_refused_and_nothing_is_registered() {
         engine.serve(Server::new(channel(), rid("a"), any()).keys(zeroes())).err(),
         engine.connect(Client::new(channel(), rid("a")).server(keyed.clone())).err(),
         engine.bind_publisher(Publisher::new(channel(), any()).keys(zeroes())).err(),
-        engine.subscribe(Subscriber::new(channel()).publisher(keyed.clone())).err(),
+        engine.subscribe(Subscriber::new(channel()).filters_later().publisher(keyed.clone())).err(),
         engine.join(listening("a").keys(zeroes())).err(),
         engine.join(plain("a").peer(keyed)).err(),
     ];

@@ -57,7 +57,10 @@ fn a_channel_belongs_to_one_topology_and_one_mesh() {
     assert_eq!(refused(&mut node, &words, |engine| engine.connect(client)), error);
     let publisher = Publisher::new(named("work"), any());
     assert_eq!(refused(&mut node, &words, |engine| engine.bind_publisher(publisher)), error);
-    assert_eq!(refused(&mut node, &words, |engine| engine.subscribe(Subscriber::new(named("work")))), error);
+    assert_eq!(
+        refused(&mut node, &words, |engine| engine.subscribe(Subscriber::new(named("work")).filters_later())),
+        error
+    );
     let other = elsewhere().serve(named("other"), weight(1)).serve(named("work"), weight(1));
     assert_eq!(refused(&mut node, &words, |engine| engine.join(other)), error);
 
@@ -65,7 +68,7 @@ fn a_channel_belongs_to_one_topology_and_one_mesh() {
     node.engine.serve(Server::new(named("served"), rid("x"), any())).unwrap();
     node.engine.connect(Client::new(named("called"), rid("x")).server(endpoint(7))).unwrap();
     node.engine.bind_publisher(Publisher::new(named("told"), any())).unwrap();
-    node.engine.subscribe(Subscriber::new(named("heard"))).unwrap();
+    node.engine.subscribe(Subscriber::new(named("heard")).filters_later()).unwrap();
     node.events();
     for channel in ["served", "called", "told", "heard"] {
         let topology = match channel {

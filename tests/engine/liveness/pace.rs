@@ -71,9 +71,10 @@ impl Paced {
     fn subscribing() -> Self {
         let publishers = [(); 2].map(|()| RawPublisher::new());
         let mut node = Node::new();
-        let subscriber = publishers
-            .iter()
-            .fold(Subscriber::new(ticks()), |all, publisher| all.publisher(publisher.endpoint.clone()));
+        let subscriber =
+            publishers.iter().fold(Subscriber::new(ticks()).filters_later(), |all, publisher| {
+                all.publisher(publisher.endpoint.clone())
+            });
         node.engine.subscribe(subscriber).unwrap();
         until(&mut [&mut node], "both publishers are ready", |nodes| {
             for publisher in &publishers {

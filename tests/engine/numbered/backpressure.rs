@@ -1,6 +1,7 @@
 //! `try_publish` refuses a record that a queue would drop.
 
 use wakeful::{Event, OwnedEvent, Publisher, SendError, Transport, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::{Node, any_path, channel, settle, until};
 
 use super::stream_ends::{connect, direct, on};
@@ -29,15 +30,15 @@ pub(super) fn is_writable(source: &mut Node) -> bool {
 
 #[test]
 fn a_refusal_changes_nothing_and_concerns_only_the_topics_of_the_full_subscriber() {
-    let (source, at) = direct(publisher(true).queue_records_max(20).retain_latest(1 << 20));
-    let (mut source, _frozen) = connect((source, at.clone()), subscriber(true).queue_records_max(2));
+    let (source, at) = direct(publisher(true).retain_latest(1 << 20).with_queue(20, 100_000));
+    let (mut source, _frozen) = connect((source, at.clone()), subscriber(true).with_queue(2, 100_000));
     let accepted = fill(&mut source);
     assert_eq!(source.engine.try_publish(&channel(), b"t", &[b"refused"]), Err(SendError::WouldBlock));
     assert_eq!(source.engine.try_publish(&channel(), b"t2", &[b"refused"]), Err(SendError::WouldBlock));
     assert_eq!(source.engine.last_sequence(&channel(), b"t").unwrap().number, accepted);
     assert_eq!(source.engine.try_publish(&channel(), b"u", &[b"taken"]), Ok(()));
 
-    let mut other = subscribe(wakeful::Subscriber::new(channel()).numbered().filter(b"t2").filter(b"u"), &at);
+    let mut other = subscribe(super::unfiltered(true).filter(b"t2").filter(b"u"), &at);
     expect(&mut source, &mut other, &["ready", "u=taken"]);
     let snapshot = source.engine.snapshot();
     assert_eq!(snapshot.subscribers.iter().map(|it| it.is_full).collect::<Vec<_>>(), [true, false]);
@@ -59,7 +60,7 @@ fn writable_follows_when_the_subscriber_reads_removes_its_filter_or_leaves() {
     ];
     for remedy in remedies {
         let (mut source, sink) =
-            connect(direct(publisher(true).queue_records_max(20)), subscriber(true).queue_records_max(2));
+            connect(direct(publisher(true).with_queue(20, 100_000)), subscriber(true).with_queue(2, 100_000));
         fill(&mut source);
         let mut sink = Some(sink);
         until(&mut [&mut source], "room", |nodes| {
@@ -74,9 +75,9 @@ fn writable_follows_when_the_subscriber_reads_removes_its_filter_or_leaves() {
 #[test]
 fn writable_does_not_come_for_a_reserve_that_staged_records_have_taken() {
     // Only the buffers of a path stay full.
-    let source = direct(Publisher::new(channel(), any_path()).queue_records_max(40));
-    let (mut source, mut sink) = connect(source, subscriber(false).queue_records_max(2));
-    let flood = "x".repeat(100_000);
+    let source = direct(Publisher::new(channel(), any_path()).with_queue(40, 5_000));
+    let (mut source, mut sink) = connect(source, subscriber(false).with_queue(2, 5_000));
+    let flood = "x".repeat(5_000);
     // The queue holds 80 records, of which 10 are its reserve.
     until(&mut [&mut source], "a long queue", |nodes| {
         publish(nodes[0], "t-flood", &flood);
@@ -84,7 +85,9 @@ fn writable_does_not_come_for_a_reserve_that_staged_records_have_taken() {
         nodes[0].engine.snapshot().subscribers[0].queued == 65
     });
     let mut outbox = source.engine.outbox();
-    let accepted = (0..80).take_while(|_| outbox.try_publish(&channel(), b"t-alarm", &[]).is_ok()).count();
+    let accepted = (0..80)
+        .take_while(|_| outbox.try_publish(&channel(), b"t-alarm", &[flood.as_bytes()]).is_ok())
+        .count();
     drop(outbox);
     settle(&mut [&mut source]);
     assert_eq!((accepted, is_writable(&mut source)), (10, false));
@@ -104,7 +107,7 @@ fn all_records_reach_a_fast_and_a_slow_subscriber_through_short_queues() {
     const RECORDS: u32 = 20_000;
     // The records overflow a queue of 1,000.
     for is_numbered in [false, true] {
-        let (mut source, at) = direct(publisher(is_numbered).queue_records_max(1_000));
+        let (mut source, at) = direct(publisher(is_numbered).with_queue(1_000, 1_000));
         let mut sinks = [4, 1].map(|turns| {
             let mut sink = subscribe(subscriber(is_numbered), &at);
             expect(&mut source, &mut sink, &["ready"]);
@@ -145,10 +148,10 @@ fn all_records_reach_a_fast_and_a_slow_subscriber_through_short_queues() {
 #[test]
 fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
     const ALARMS: u8 = 20;
-    for (is_numbered, queue_records_max) in [(false, 2), (true, 2), (false, 40), (true, 40)] {
+    for (is_numbered, records) in [(false, 2), (true, 2), (false, 40), (true, 40)] {
         let (mut source, mut sink) = connect(
-            direct(publisher(is_numbered).queue_records_max(queue_records_max)),
-            subscriber(is_numbered).queue_records_max(2),
+            direct(publisher(is_numbered).with_queue(records, 50_000)),
+            subscriber(is_numbered).with_queue(2, 50_000),
         );
         let (flood, mut sent, mut is_refused, mut alarms) = ("x".repeat(50_000), 0, false, Vec::new());
         let dropped = |source: &Node| source.engine.snapshot().counters.published_dropped;
@@ -161,13 +164,16 @@ fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
             is_refused &= !has_room;
             let sent_before = sent;
             while !is_refused && sent < ALARMS {
-                is_refused = nodes[0].engine.try_publish(&channel(), b"t-alarm", &[&[sent]]).is_err();
+                is_refused = nodes[0]
+                    .engine
+                    .try_publish(&channel(), b"t-alarm", &[&[sent], flood.as_bytes()])
+                    .is_err();
                 sent += u8::from(!is_refused);
                 // An alarm that waited for the next turn would join the queue behind that turn's `Writable`.
                 nodes[0].flush();
             }
             assert!(!has_room || sent > sent_before || sent == ALARMS, "the flood has taken the room");
-            assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 2 * queue_records_max as usize);
+            assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 2 * records as usize);
             let _ = sink.turn();
             alarms.extend(sink.events().into_iter().filter_map(|event| match event {
                 OwnedEvent::Published { topic, parts, .. } if topic == b"t-alarm" => Some(parts[0][0]),

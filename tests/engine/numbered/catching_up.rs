@@ -1,12 +1,15 @@
 //! A subscriber learns when it has the present state.
 
 use wakeful::{OwnedEvent, RegisterError, Transport};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Node, channel, claim, context, ms, pass_all, s, settle, until};
 
 use super::retained::retaining;
 use super::stream_ends::{direct, on};
-use super::{expect, publish, publish_together, publisher, step_until, story, subscribe, subscriber};
+use super::{
+    expect, numbered_ends, publish, publish_together, publisher, step_until, story, subscribe, subscriber,
+};
 
 #[test]
 fn the_event_follows_the_retained_records_of_a_connect_and_of_each_added_filter() {
@@ -43,8 +46,8 @@ fn without_retained_records_the_event_proves_that_the_filter_is_in_force() {
 
 #[test]
 fn a_publisher_without_markers_is_reported_and_a_classic_subscriber_is_refused() {
-    let (mut source, at) = on(Transport::Libzmq, publisher(true));
-    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
+    let (mut source, at) = on(Transport::Libzmq, publisher(true).numbered());
+    let mut sink = subscribe(subscriber(true).numbered().report_caught_up(), &at);
     expect(&mut source, &mut sink, &["ready", "unsupported"]);
     publish(&mut source, "t", "a");
     expect(&mut source, &mut sink, &["t=a"]);
@@ -63,7 +66,7 @@ fn the_event_tells_the_run_even_if_no_record_comes() {
 
 #[test]
 fn a_publisher_behind_a_proxy_is_reported_as_unsupported_and_its_records_arrive() {
-    let (mut source, at) = retaining(publisher(true), 1 << 20);
+    let (mut source, at) = retaining(publisher(true).numbered(), 1 << 20);
     publish(&mut source, "t", "retained");
     let [upstream, downstream] = [zmq::XSUB, zmq::XPUB].map(|kind| context().socket(kind).unwrap());
     upstream.connect(at.as_str()).unwrap();
@@ -81,19 +84,19 @@ fn a_publisher_behind_a_proxy_is_reported_as_unsupported_and_its_records_arrive(
         });
         assert_eq!(story(sink), lines);
     };
-    let mut first = subscribe(subscriber(true).report_caught_up(), &proxy.parse().unwrap());
+    let mut first = subscribe(subscriber(true).numbered().report_caught_up(), &proxy.parse().unwrap());
     expect_through_proxy(&mut first, &["ready", "unsupported", "t=retained"]);
-    let mut second = subscribe(subscriber(true).report_caught_up(), &proxy.parse().unwrap());
+    let mut second = subscribe(subscriber(true).numbered().report_caught_up(), &proxy.parse().unwrap());
     expect_through_proxy(&mut second, &["ready", "unsupported"]);
 }
 
 #[test]
 fn the_event_waits_for_topics_that_were_dropped_during_the_replay() {
-    let (mut source, at) = retaining(publisher(true).queue_records_max(10), 1 << 30);
+    let (mut source, at) = retaining(publisher(true).with_queue(10, 10_000), 1 << 30);
     let change_all =
         |source: &mut Node| (0..2_000).for_each(|it| publish(source, &format!("t{it}"), &"x".repeat(10_000)));
     change_all(&mut source);
-    let mut sink = subscribe(subscriber(true).report_caught_up().queue_records_max(2), &at);
+    let mut sink = subscribe(subscriber(true).report_caught_up().with_queue(2, 10_000), &at);
     step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
     settle(&mut [&mut source]);
     assert!(source.engine.snapshot().subscribers[0].queued <= 20, "the marker does not hurry the replay");
@@ -125,20 +128,22 @@ fn a_filter_that_is_added_during_a_drain_is_reported_after_a_resume() {
 
 #[test]
 fn a_second_connection_makes_up_for_the_records_that_the_first_has_lost() {
-    let (mut source, at) = retaining(publisher(true), 1 << 20);
-    publish_together(&mut source, [("t", "a"), ("u", "b")]);
-    let first = Proxy::to(&at);
-    let mut sink = subscribe(subscriber(true).report_caught_up(), &first.endpoint);
-    expect(&mut source, &mut sink, &["ready", "t=a", "caught up"]);
-    sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at.clone()]).unwrap();
-    expect(&mut source, &mut sink, &["ready", "caught up"]);
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, at) = retaining(publisher, 1 << 20);
+        publish_together(&mut source, [("t", "a"), ("u", "b")]);
+        let first = Proxy::to(&at);
+        let mut sink = subscribe(subscriber.report_caught_up(), &first.endpoint);
+        expect(&mut source, &mut sink, &["ready", "t=a", "caught up"]);
+        sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at.clone()]).unwrap();
+        expect(&mut source, &mut sink, &["ready", "caught up"]);
 
-    first.freeze();
-    sink.engine.add_filter(&channel(), b"u").unwrap();
-    settle(&mut [&mut sink, &mut source]);
-    assert_eq!(story(&mut sink), [""; 0]);
-    sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
-    expect(&mut source, &mut sink, &["retired", "u=b", "caught up u"]);
+        first.freeze();
+        sink.engine.add_filter(&channel(), b"u").unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        assert_eq!(story(&mut sink), [""; 0]);
+        sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+        expect(&mut source, &mut sink, &["retired", "u=b", "caught up u"]);
+    }
 }
 
 #[test]

@@ -21,11 +21,11 @@ fn set(sink: &mut Node, pressure: Pressure) {
 fn a_collector_that_takes_one_large_record_a_second_loses_none_of_30_producers() {
     const PRODUCERS: usize = 30;
     let payload = vec![0; 5_000_000];
-    let mut collector = Subscriber::new(channel()).numbered().backpressure().filter(b"");
+    let mut collector = Subscriber::new(channel()).backpressure().filter(b"");
     let mut sources = Vec::new();
     for _ in 0..PRODUCERS {
         let mut source = direct_node();
-        let publisher = Publisher::new(channel(), any_path()).numbered().require_subscribers(1);
+        let publisher = Publisher::new(channel(), any_path()).require_subscribers(1);
         collector = collector
             .publisher(Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap());
         sources.push(source);
@@ -133,8 +133,9 @@ fn neither_an_empty_socket_nor_unread_commands_earn_time() {
 fn the_first_record_of_a_publisher_is_excused_too() {
     transport::pin(Transport::Direct);
     let record = zmtp::record(&[b"t", &records(0, 0, &["first"])]);
-    let first_event =
-        |unread| trickle_to(silent_raw_pair(subscriber(true).backpressure()), record.chunks(1), unread);
+    let first_event = |unread| {
+        trickle_to(silent_raw_pair(subscriber(true).numbered().backpressure()), record.chunks(1), unread)
+    };
     assert_eq!(first_event(ms(400)).unwrap().0, "t=first");
     assert_eq!(first_event(ms(0)).unwrap().0, "TimedOut");
 }

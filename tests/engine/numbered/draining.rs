@@ -7,13 +7,14 @@ use wakeful::{
     Endpoint, Event, HostState, OwnedEvent, Registration, SendError, Subscriber, Transport, host_fn,
 };
 use wakeful_testkit::Config;
+use wakeful_testkit::fanout::{Queued, WithQueue};
 use wakeful_testkit::{Node, arrive, channel, clock, ms, s, settle, spend, transport, until, wait_until};
 
 use super::{broadcast, expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
-fn slow_pair(is_numbered: bool, subscriber: Subscriber) -> (Node, Node) {
+fn slow_pair(is_numbered: bool, subscriber: impl Into<Queued<Subscriber>>) -> (Node, Node) {
     let ((mut source, at), mut sink) = (broadcast(publisher(is_numbered)), Node::with(Config::default()));
-    sink.engine.subscribe(subscriber.publisher(at)).unwrap();
+    sink.engine.subscribe(subscriber.into().on(sink.engine.transport()).publisher(at)).unwrap();
     expect(&mut source, &mut sink, &["ready"]);
     (source, sink)
 }
@@ -169,8 +170,8 @@ fn a_steady_feed_behind_a_backlog_ends_at_the_cancel() {
 #[ignore = "computes long"]
 fn no_number_of_records_ends_the_wait_for_a_publisher() {
     const COUNT: usize = 120_000;
-    let (mut source, at) = broadcast(publisher(false).queue_records_max(COUNT as u32));
-    let mut sink = subscribe(subscriber(false).queue_records_max(COUNT as u32), &at);
+    let (mut source, at) = broadcast(publisher(false).with_queue(COUNT as u32, 1));
+    let mut sink = subscribe(subscriber(false).with_queue(COUNT as u32, 1), &at);
     expect(&mut source, &mut sink, &["ready"]);
     sink.engine.drain(sink.now + s(120)).unwrap();
     let (mut got, mut has_stopped) = (0, false);
@@ -226,7 +227,7 @@ fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
 
 #[test]
 fn a_short_queue_loses_no_backlog_and_does_not_prolong_the_drain() {
-    let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
+    let (mut source, mut sink) = slow_pair(false, subscriber(false).with_queue(4, 4));
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
     assert!(got.len() >= 124 && turns < 176, "{} records in {turns} turns", got.len());
 }

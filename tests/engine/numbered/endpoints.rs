@@ -66,12 +66,15 @@ fn retained_records_and_required_subscribers_span_rings_and_tcp_and_so_does_tls(
     let secured = sharing.clone().tls(USUAL.1.trusting(&USUAL.0).server_name("127.0.0.1").unwrap());
     for (builder, has_rings) in [(sharing, true), (secured, false)] {
         let [mut source, mut sinks @ ..] = [(); 3].map(|()| Node::of(builder.clone().build().unwrap()));
-        let publisher = publisher(true).also_bind(any_path()).retain_latest(1 << 20).require_subscribers(2);
+        let publisher = Publisher::new(channel(), any())
+            .also_bind(any_path())
+            .retain_latest(1 << 20)
+            .require_subscribers(2);
         source.engine.bind_publisher(publisher).unwrap();
         publish(&mut source, "t", "retained");
         for (sink, at) in sinks.iter_mut().zip(endpoints(&source)) {
             assert_eq!(source.engine.try_publish(&channel(), b"t", &[b"early"]), Err(SendError::WouldBlock));
-            sink.engine.subscribe(subscriber(true).publisher(at)).unwrap();
+            sink.engine.subscribe(wakeful::Subscriber::new(channel()).filter(b"t").publisher(at)).unwrap();
             expect(&mut source, sink, &["ready", "t=retained"]);
             settle(&mut [&mut source, sink]);
         }

@@ -1,6 +1,7 @@
 //! Every record is delivered or reported as missed, and nothing else is reported.
 
 use wakeful::{Event, OwnedEvent, SendError, TOPIC_BYTES_MAX, TOPICS_MAX, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{arrive, channel, ms, s, settle, spend, until, wait_until};
@@ -8,73 +9,76 @@ use wakeful_testkit::{arrive, channel, ms, s, settle, spend, until, wait_until};
 use super::stream_ends::{connect, direct, publish_many};
 use super::wire::{STATUS, counts, raw_pair, raw_pair_of, records};
 use super::{
-    broadcast, expect, hear, pair, publish, publish_together, publisher, step_until, story, subscribe,
-    subscriber,
+    broadcast, expect, hear, numbered_ends, pair, publish, publish_together, publisher, step_until, story,
+    subscribe, subscriber,
 };
 
 #[test]
 fn each_record_of_ten_large_bursts_is_delivered_or_reported_in_its_place() {
-    let (mut source, mut sink) =
-        pair(publisher(true).queue_records_max(8), subscriber(true).queue_records_max(8));
-    for (topic, line) in [("t0", "t0="), ("t1", "t1=")] {
-        publish(&mut source, topic, "");
-        expect(&mut source, &mut sink, &[line]);
-    }
-    for number in 0..20_000 {
-        publish(&mut source, ["t0", "t1"][number % 2], &format!("{:0500}", number / 2));
-        if number % 2_000 == 0 {
-            let _ = (source.turn(), sink.turn());
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, mut sink) = pair(publisher.with_queue(8, 500), subscriber.with_queue(8, 500));
+        for (topic, line) in [("t0", "t0="), ("t1", "t1=")] {
+            publish(&mut source, topic, "");
+            expect(&mut source, &mut sink, &[line]);
         }
-    }
-    let (mut next, mut lost) = ([0; 2], 0);
-    step_until(&mut source, &mut sink, "the whole account", |sink| {
-        for event in sink.events() {
-            match event {
-                OwnedEvent::Published { topic, parts, .. } => {
-                    let next = &mut next[usize::from(topic == b"t1")];
-                    assert_eq!(parts, [format!("{next:0500}").into_bytes()]);
-                    *next += 1;
-                }
-                OwnedEvent::Gap { topic, missed, .. } => {
-                    next[usize::from(topic == b"t1")] += missed;
-                    lost += missed;
-                }
-                other => panic!("{other:?}"),
+        for number in 0..20_000 {
+            publish(&mut source, ["t0", "t1"][number % 2], &format!("{:0500}", number / 2));
+            if number % 2_000 == 0 {
+                let _ = (source.turn(), sink.turn());
             }
         }
-        next == [10_000; 2]
-    });
-    assert!(lost > 0);
-    assert_eq!(sink.engine.snapshot().counters.published_missed, lost);
+        let (mut next, mut lost) = ([0; 2], 0);
+        step_until(&mut source, &mut sink, "the whole account", |sink| {
+            for event in sink.events() {
+                match event {
+                    OwnedEvent::Published { topic, parts, .. } => {
+                        let next = &mut next[usize::from(topic == b"t1")];
+                        assert_eq!(parts, [format!("{next:0500}").into_bytes()]);
+                        *next += 1;
+                    }
+                    OwnedEvent::Gap { topic, missed, .. } => {
+                        next[usize::from(topic == b"t1")] += missed;
+                        lost += missed;
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+            next == [10_000; 2]
+        });
+        assert!(lost > 0);
+        assert_eq!(sink.engine.snapshot().counters.published_missed, lost);
+    }
 }
 
 #[test]
 fn a_gap_across_a_reconnect_shows_at_the_next_record_or_within_one_beacon_interval() {
-    let (mut source, at) = broadcast(publisher(true));
-    // The counts of these topics fill more than one envelope.
-    (0..5_000).for_each(|topic| publish(&mut source, &format!("other{topic}"), ""));
-    let proxy = Proxy::to(&at);
-    let mut sink = subscribe(subscriber(true), &proxy.endpoint);
-    publish(&mut source, "t0", "before the subscriber");
-    let _ = source.turn();
-    expect(&mut source, &mut sink, &["ready"]);
-    publish(&mut source, "t0", "a");
-    publish(&mut source, "t1", "a");
-    expect(&mut source, &mut sink, &["t0=a", "t1=a"]);
-    proxy.tear();
-    hear(&mut sink, &["transport"]);
-    for topic in ["t0", "t0", "t1", "other0"] {
-        publish(&mut source, topic, "lost");
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, at) = broadcast(publisher);
+        // The counts of these topics fill more than one envelope.
+        (0..5_000).for_each(|topic| publish(&mut source, &format!("other{topic}"), ""));
+        let proxy = Proxy::to(&at);
+        let mut sink = subscribe(subscriber, &proxy.endpoint);
+        publish(&mut source, "t0", "before the subscriber");
+        let _ = source.turn();
+        expect(&mut source, &mut sink, &["ready"]);
+        publish(&mut source, "t0", "a");
+        publish(&mut source, "t1", "a");
+        expect(&mut source, &mut sink, &["t0=a", "t1=a"]);
+        proxy.tear();
+        hear(&mut sink, &["transport"]);
+        for topic in ["t0", "t0", "t1", "other0"] {
+            publish(&mut source, topic, "lost");
+        }
+        let _ = (source.turn(), sink.pass(ms(500)));
+        step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
+        publish(&mut source, "t0", "b");
+        let _ = source.pass(s(5));
+        until(&mut [&mut sink], "both gaps", |nodes| nodes[0].inbox.events.len() >= 4);
+        let (last, others): (Vec<_>, Vec<_>) =
+            story(&mut sink).into_iter().partition(|line| line.starts_with("t1"));
+        assert_eq!(others, ["ready", "t0 missed 2", "t0=b"]);
+        assert_eq!(last, ["t1 missed 1"]);
     }
-    let _ = (source.turn(), sink.pass(ms(500)));
-    step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
-    publish(&mut source, "t0", "b");
-    let _ = source.pass(s(5));
-    until(&mut [&mut sink], "both gaps", |nodes| nodes[0].inbox.events.len() >= 4);
-    let (last, others): (Vec<_>, Vec<_>) =
-        story(&mut sink).into_iter().partition(|line| line.starts_with("t1"));
-    assert_eq!(others, ["ready", "t0 missed 2", "t0=b"]);
-    assert_eq!(last, ["t1 missed 1"]);
 }
 
 /// Plays a script for one topic, and returns how many records are reported as missed. A number is a record, `#`
@@ -133,8 +137,8 @@ fn the_removal_of_one_of_two_overlapping_filters_hides_no_gap() {
 #[test]
 fn once_the_publisher_has_confirmed_a_filter_that_is_back_every_jump_is_a_gap() {
     for is_away in [false, true] {
-        let (source, at) = direct(publisher(true).queue_records_max(2));
-        let (mut source, mut sink) = connect((source, at.clone()), subscriber(true).queue_records_max(2));
+        let (source, at) = direct(publisher(true).with_queue(2, 500_000));
+        let (mut source, mut sink) = connect((source, at.clone()), subscriber(true).with_queue(2, 500_000));
         publish(&mut source, "t", "a");
         expect(&mut source, &mut sink, &["t=a"]);
         if is_away {
@@ -161,8 +165,8 @@ fn once_the_publisher_has_confirmed_a_filter_that_is_back_every_jump_is_a_gap() 
 #[test]
 fn a_filter_that_returns_before_the_publisher_is_ready_excuses_no_gap() {
     for has_dialled in [false, true] {
-        let (mut source, at) = direct(publisher(true).queue_records_max(2));
-        let mut sink = super::subscribe(subscriber(true).queue_records_max(2), &at);
+        let (mut source, at) = direct(publisher(true).with_queue(2, 500_000));
+        let mut sink = super::subscribe(subscriber(true).with_queue(2, 500_000), &at);
         if has_dialled {
             let _ = sink.turn();
         }
@@ -201,8 +205,8 @@ fn a_filter_that_a_handler_removes_ends_the_batch() {
 
 #[test]
 #[ignore = "computes long"]
-fn the_topics_of_a_run_are_bounded_in_length_and_number() {
-    let ((mut source, _), channel) = (broadcast(publisher(true)), channel());
+fn the_topics_of_a_publisher_with_the_setting_are_bounded_in_length_and_number() {
+    let ((mut source, _), channel) = (broadcast(publisher(true).numbered()), channel());
     let mut publish = |topic: &[u8]| source.engine.publish(&channel, topic, &[]);
     assert_eq!(publish(STATUS), Err(SendError::ReservedTopic));
     assert_eq!(publish(&[0; TOPIC_BYTES_MAX + 1]), Err(SendError::TopicLimit));

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use allocation_counter::AllocationInfo;
 use wakeful::{Event, OwnedEvent, Registration, Transport, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::{Dice, Node, arrive, channel, clock, ms, settle, transport, until, zmtp};
 
 use super::wire::{raw_pair_of, records};
@@ -46,7 +47,7 @@ fn a_subscriber_skips_to_the_newest_record_of_each_topic_and_reports_the_others(
 
 #[test]
 fn with_more_topics_than_its_bound_a_subscriber_loses_none() {
-    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(8));
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().with_queue(8, 1));
     let lines: Vec<_> = (0..100).map(|number| format!("t{number}=x")).collect();
     (0..100).for_each(|number| publish(&mut source, &format!("t{number}"), "x"));
     source.flush();
@@ -111,8 +112,8 @@ fn a_publisher_keeps_one_record_of_each_topic_for_a_subscriber_that_stands_still
                 source.engine.send_beacon(&channel()).unwrap();
             }
         }
-        // One record may have begun to leave. Each beacon stays, and so do its counts.
-        let beacons = 4 * (1 + usize::from(is_numbered));
+        // One record may have begun to leave. Each beacon stays.
+        let beacons = 4;
         let queued = source.engine.snapshot().subscribers[0].queued;
         assert!((beacons..=beacons + 6).contains(&queued), "{queued}");
         let (mut seen, mut records) = ([0; 5], 0);
@@ -169,11 +170,19 @@ fn a_queue_of_the_host_can_report_what_it_skips() {
 fn as_many_topics_as_the_bound_are_still_skipped() {
     // The bound would also be that of libzmq's queue.
     transport::pin(Transport::Direct);
-    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(3));
-    (0..6).for_each(|number| publish(&mut source, &format!("t{}", number % 3), &number.to_string()));
-    source.flush();
-    arrive();
-    hear(&mut sink, &["t0=3", "t1=4", "t2=5"]);
+    for is_numbered in [false, true] {
+        let bounded = subscriber(is_numbered).keep_latest().queue_bytes_max(3 * 6_400);
+        let (mut source, mut sink) = pair(publisher(is_numbered), bounded);
+        (0..6)
+            .for_each(|number| publish(&mut source, &format!("t{}", number % 3), &format!("{number:<6000}")));
+        source.flush();
+        arrive();
+        settle(&mut [&mut sink]);
+        let lines = story(&mut sink);
+        let records: Vec<_> =
+            lines.iter().filter(|line| line.contains('=')).map(|it| it.trim_end()).collect();
+        assert_eq!(records, ["t0=3", "t1=4", "t2=5"]);
+    }
 }
 
 #[test]
@@ -203,7 +212,10 @@ fn without_a_bound_of_the_host_each_of_many_topics_gets_its_last_record_through(
 
 #[test]
 fn beacons_for_a_subscriber_that_stands_still_take_no_room_of_the_topics() {
-    let (mut source, _sink) = direct_pair(false, true);
+    transport::pin(Transport::Direct);
+    // Beacons may take a quarter of the bound. Each has 13 bytes, and counts as 256 more.
+    let bounded = publisher(true).keep_latest().queue_bytes_max(4 * 2_000 * (13 + 256));
+    let (mut source, _sink) = pair(bounded, subscriber(true).keep_latest());
     publish_together(&mut source, [("t", vec![0; 16 << 20])]);
     (0..2_500).for_each(|_| source.engine.send_beacon(&channel()).unwrap());
     publish(&mut source, "t2", "x");

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use wakeful::{Endpoint, OwnedEvent, Pressure, Registration, SendError, Subscriber, TopologyState, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, until, zmtp};
 
 use super::stream_ends::{connect, direct, on, publish_many};
@@ -38,7 +39,7 @@ struct Stage {
 
 impl Stage {
     fn start(from: &Endpoint) -> (Self, Endpoint) {
-        let (mut node, at) = direct(publisher(true).require_subscribers(1).queue_records_max(2));
+        let (mut node, at) = direct(publisher(true).require_subscribers(1).with_queue(2, 20_000));
         node.engine.subscribe(subscriber(true).backpressure().publisher(from.clone())).unwrap();
         (Self { node, waiting: VecDeque::new(), is_input_drained: false, has_stopped: false }, at)
     }
@@ -71,8 +72,8 @@ impl Stage {
 #[test]
 fn a_middle_stage_restarts_without_loss_behind_a_slow_consumer() {
     const RECORDS: u32 = 1_500;
-    let path = wakeful::Publisher::new(channel(), wakeful_testkit::any_path());
-    let (mut source, from) = direct(path.numbered().require_subscribers(1).queue_records_max(4));
+    let path = super::publisher_at(wakeful_testkit::any_path(), true);
+    let (mut source, from) = direct(path.require_subscribers(1).with_queue(4, 20_000));
     let (mut stage, at) = Stage::start(&from);
     let mut sink = subscribe(subscriber(true).backpressure(), &at);
     let (mut sent, mut got, mut restarts, mut is_draining) = (0, Vec::new(), 0, false);
@@ -117,7 +118,11 @@ fn drained_follows_the_last_record_on_each_transport_and_kind_of_channel() {
     for (transport, is_numbered) in
         wakeful_testkit::transport::BOTH.into_iter().flat_map(|it| [(it, false), (it, true)])
     {
-        let (mut source, mut sink) = connect(on(transport, publisher(is_numbered)), subscriber(is_numbered));
+        let (mut publisher, mut subscriber) = (publisher(is_numbered), subscriber(is_numbered));
+        if is_numbered && transport == wakeful::Transport::Libzmq {
+            (publisher, subscriber) = (publisher.numbered(), subscriber.numbered());
+        }
+        let (mut source, mut sink) = connect(on(transport, publisher), subscriber);
         publish_many(&mut source, 300, 1);
         sink.engine.drain_registration(&input(), None).unwrap();
         assert_eq!(drained(&mut source, &mut sink), (vec!["t=x".to_owned(); 300], true));
@@ -154,7 +159,7 @@ fn a_publisher_that_appears_after_the_drain_sends_no_record_and_does_not_count_t
         publish(&mut source, "t", "retained");
         let mut sink = Node::new();
         let first = if is_dialled { at.clone() } else { "tcp://127.0.0.1:1".parse().unwrap() };
-        sink.engine.subscribe(Subscriber::new(channel()).numbered().filter(b"t").publisher(first)).unwrap();
+        sink.engine.subscribe(subscriber(true).publisher(first)).unwrap();
         settle(&mut [&mut sink]);
         sink.engine.drain_registration(&input(), None).unwrap();
         assert!(drained(&mut Node::new(), &mut sink).1);
@@ -199,7 +204,7 @@ fn the_other_subscribers_of_the_host_keep_their_feeds() {
 
 #[test]
 fn a_publisher_that_has_the_filters_and_has_not_answered_yet_is_closed_before_drained() {
-    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    let (raw, mut sink) = silent_raw_pair(subscriber(true).numbered());
     sink.engine.drain_registration(&input(), None).unwrap();
     assert_eq!(drained(&mut Node::new(), &mut sink), (vec![], true));
     let _ = (&raw.0).write_all(&zmtp::record(&[b"t", &records(0, 0, &["late"])]));

@@ -1,4 +1,7 @@
 //! Fanout that reports what it loses: queues, counted subscribers, and numbered channels.
+//!
+//! Two ends on the direct transport agree on numbering with nothing set, and others need `numbered()`. Most tests take the way
+//! that their run's transport calls for. [`numbered_ends`] gives both, and a raw peer always needs the setting.
 
 mod backpressure;
 mod catching_up;
@@ -22,31 +25,54 @@ mod stream_ends;
 mod wide_feeds;
 mod wire;
 
-use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};
+use wakeful::{BindEndpoint, Endpoint, OwnedEvent, Publisher, Subscriber};
+use wakeful_testkit::fanout::Queued;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, any, channel, until};
+use wakeful_testkit::{Node, any, channel, transport, until};
 
+/// Returns a publisher that can serve a subscriber of [`subscriber`] with the same argument.
 fn publisher(is_numbered: bool) -> Publisher {
-    let classic = Publisher::new(channel(), any());
-    if is_numbered { classic.numbered() } else { classic }
+    publisher_at(any(), is_numbered)
+}
+
+fn publisher_at(bind: BindEndpoint, is_numbered: bool) -> Publisher {
+    let default = Publisher::new(channel(), bind);
+    if is_numbered && !transport::is_all_direct() { default.numbered() } else { default }
 }
 
 /// Returns a subscriber of the topics that begin with "t".
 fn subscriber(is_numbered: bool) -> Subscriber {
-    let classic = Subscriber::new(channel()).filter(b"t");
-    if is_numbered { classic.numbered() } else { classic }
+    unfiltered(is_numbered).filter(b"t")
 }
 
-fn broadcast(publisher: Publisher) -> (Node, Endpoint) {
-    let mut node = Node::new();
-    let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
-    wakeful_testkit::claim(at.as_str());
-    (node, at)
+fn unfiltered(is_numbered: bool) -> Subscriber {
+    let default = Subscriber::new(channel());
+    match is_numbered {
+        false => default.classic(),
+        true if transport::is_all_direct() => default,
+        true => default.numbered(),
+    }
 }
 
-fn subscribe(subscriber: Subscriber, at: &Endpoint) -> Node {
+/// Returns the ends of a feed that is numbered by its setting, and of one that agrees if the run's transport can.
+fn numbered_ends() -> impl Iterator<Item = (Publisher, Subscriber)> {
+    let agreed = transport::is_all_direct().then(|| (publisher(true), subscriber(true)));
+    agreed.into_iter().chain([(publisher(true).numbered(), subscriber(true).numbered())])
+}
+
+fn broadcast(publisher: impl Into<Queued<Publisher>>) -> (Node, Endpoint) {
+    bind(Node::new(), publisher.into())
+}
+
+fn bind(mut node: Node, publisher: Queued<Publisher>) -> (Node, Endpoint) {
+    let bound = node.engine.bind_publisher(publisher.on(node.engine.transport())).unwrap();
+    wakeful_testkit::claim(bound.as_str());
+    (node, Endpoint::try_from(&bound).unwrap())
+}
+
+fn subscribe(subscriber: impl Into<Queued<Subscriber>>, at: &Endpoint) -> Node {
     let mut node = Node::new();
-    node.engine.subscribe(subscriber.publisher(at.clone())).unwrap();
+    node.engine.subscribe(subscriber.into().on(node.engine.transport()).publisher(at.clone())).unwrap();
     node
 }
 
@@ -58,7 +84,7 @@ fn step_until(source: &mut Node, sink: &mut Node, what: &str, mut done: impl FnM
     });
 }
 
-fn pair(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
+fn pair(publisher: impl Into<Queued<Publisher>>, subscriber: impl Into<Queued<Subscriber>>) -> (Node, Node) {
     let (mut source, at) = broadcast(publisher);
     let mut sink = subscribe(subscriber, &at);
     expect(&mut source, &mut sink, &["ready"]);

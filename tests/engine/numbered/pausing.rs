@@ -1,8 +1,7 @@
 //! A subscriber with backpressure stops reading while its host has paused it, and does not watch that time.
 
-use wakeful::{
-    Event, HostState, OwnedEvent, Pressure, Publisher, RegisterError, Registration, SendError, host_fn,
-};
+use wakeful::{Event, HostState, OwnedEvent, Pressure, RegisterError, Registration, SendError, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::mesh::{mesh, mesh_pair, named};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::next_token;
@@ -10,7 +9,8 @@ use wakeful_testkit::{Node, any_path, arrive, channel, fill_by, ms, pass_all, s,
 
 use super::stream_ends::{Drained, connect, direct, drain, publish_many};
 use super::{
-    broadcast, expect, hear, pair, publish, publish_together, publisher, story, subscribe, subscriber,
+    broadcast, expect, hear, numbered_ends, pair, publish, publish_together, publisher, publisher_at, story,
+    subscribe, subscriber,
 };
 
 fn set(sink: &mut Node, pressure: Pressure) {
@@ -119,30 +119,38 @@ fn the_last_records_of_a_publisher_that_has_closed_wait_for_the_end_of_the_rest(
 
 #[test]
 fn a_pause_in_the_handler_holds_the_rest_of_a_batch() {
-    let (mut source, mut sink) = pair(publisher(true), subscriber(true).backpressure());
-    publish_together(&mut source, [("t", "a"), ("t", "b"), ("t", "c")]);
-    settle(&mut [&mut source]);
-    for expected in [b"a", b"b", b"c"] {
-        let mut got = Vec::new();
-        let mut host = host_fn(|event, outbox| {
-            let Event::Published { parts, .. } = event else { panic!("{event:?}") };
-            got.push(parts[0].to_vec());
-            outbox.set_registration_pressure(&Registration::Subscriber(channel()), Pressure::Paused).unwrap();
-        });
-        for _ in 0..20 {
-            arrive();
-            let _ = sink.engine.turn_at(sink.now, &mut host);
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, mut sink) = pair(publisher, subscriber.backpressure());
+        publish_together(&mut source, [("t", "a"), ("t", "b"), ("t", "c")]);
+        settle(&mut [&mut source]);
+        for expected in [b"a", b"b", b"c"] {
+            let mut got = Vec::new();
+            let mut host = host_fn(|event, outbox| {
+                let Event::Published { parts, .. } = event else { panic!("{event:?}") };
+                got.push(parts[0].to_vec());
+                outbox
+                    .set_registration_pressure(&Registration::Subscriber(channel()), Pressure::Paused)
+                    .unwrap();
+            });
+            for _ in 0..20 {
+                arrive();
+                let _ = sink.engine.turn_at(sink.now, &mut host);
+            }
+            assert_eq!(got, [expected]);
+            set(&mut sink, Pressure::Running);
         }
-        assert_eq!(got, [expected]);
-        set(&mut sink, Pressure::Running);
     }
 }
 
 #[test]
 fn a_pause_holds_up_the_publisher_and_nothing_else_in_its_engine() {
-    let (mut source, at) = direct(publisher(true).queue_records_max(4));
+    let (mut source, at) = direct(publisher(true).with_queue(4, 1 << 20));
     let (mut client, mut sink) = mesh_pair();
-    sink.engine.subscribe(subscriber(true).backpressure().queue_records_max(2).publisher(at)).unwrap();
+    sink.engine
+        .subscribe(
+            subscriber(true).backpressure().publisher(at).with_queue(2, 1 << 20).on(sink.engine.transport()),
+        )
+        .unwrap();
     expect(&mut source, &mut sink, &["ready"]);
     set(&mut sink, Pressure::Paused);
     let (frame, mut accepted) = (vec![0; 1 << 20], 0);
@@ -178,9 +186,9 @@ fn a_drain_waits_for_the_end_of_the_pause() {
 #[test]
 fn a_drain_does_not_release_a_producer_that_waits() {
     // TCP's buffers grow while they are read, which would also make room for the producer.
-    let feed = Publisher::new(channel(), any_path()).numbered();
-    let source = direct(feed.require_subscribers(1).queue_records_max(4));
-    let (mut source, mut sink) = connect(source, subscriber(true).backpressure().queue_records_max(2));
+    let feed = publisher_at(any_path(), true);
+    let source = direct(feed.require_subscribers(1).with_queue(4, 100_000));
+    let (mut source, mut sink) = connect(source, subscriber(true).backpressure().with_queue(2, 100_000));
     settle(&mut [&mut sink, &mut source]);
     let record = vec![0; 100_000];
     let produce = |source: &mut Node| {

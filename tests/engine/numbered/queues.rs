@@ -3,8 +3,9 @@
 use std::io::Write;
 
 use wakeful::{Event, OwnedEvent, RegisterError, SendError, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, arrive, channel, ms, require, transport, until, until_met, wait_until, zmtp};
+use wakeful_testkit::{arrive, channel, ms, require, transport, until, until_met, wait_until, zmtp};
 
 use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
 
@@ -14,7 +15,7 @@ fn a_burst_up_to_the_stated_queue_is_not_dropped() {
     for is_numbered in [false, true] {
         let usual = || publisher(is_numbered);
         for (publisher, burst) in
-            [(usual(), 900), (usual(), 1_000), (usual().queue_records_max(3_000), 2_999)]
+            [(usual().into(), 900), (usual().into(), 1_000), (usual().with_queue(3_000, 1), 2_999)]
         {
             let (mut source, mut sink) = pair(publisher, subscriber(is_numbered));
             for _ in 0..3 {
@@ -55,10 +56,10 @@ fn queues_in_bytes_bound_what_waits_for_a_stalled_subscriber() {
     const RECORD: u32 = 512 << 10;
     for is_numbered in [false, true] {
         // The buffers of a path have a known size. Those of TCP depend on the machine.
-        let classic = wakeful::Publisher::new(channel(), wakeful_testkit::stream::ALL[2].bind());
+        let on_path = super::publisher_at(wakeful_testkit::stream::ALL[2].bind(), is_numbered);
         let (mut source, mut sink) = pair(
-            if is_numbered { classic.numbered() } else { classic }.queue_bytes_max(4 << 20, RECORD),
-            subscriber(is_numbered).queue_bytes_max(4 << 20, RECORD),
+            on_path.queue_bytes_max(4 << 20).message_bytes_max(RECORD),
+            subscriber(is_numbered).queue_bytes_max(4 << 20).message_bytes_max(RECORD),
         );
         let part = vec![0; RECORD as usize - 1];
         let too_large = SendError::TooLarge { bytes: part.len() + 2, bytes_max: RECORD };
@@ -83,23 +84,26 @@ fn queues_in_bytes_bound_what_waits_for_a_stalled_subscriber() {
 
 #[test]
 fn a_setting_out_of_bounds_is_refused_by_its_name() {
-    let mut node = Node::new();
-    for (publisher, name) in [
-        (publisher(false).queue_records_max(1), "queue_records_max"),
-        (publisher(false).queue_records_max(u32::MAX), "queue_records_max"),
-        (publisher(false).queue_bytes_max(1 << 20, 0), "record_bytes_max"),
-        (publisher(false).queue_bytes_max(16_383, 4_096), "queue_bytes_max"),
-        (publisher(true).queue_bytes_max(131_071, 4_096), "queue_bytes_max"),
-        (publisher(false).filters_queued_max(0), "filters_queued_max"),
+    use wakeful::Transport::{Direct, Libzmq};
+    let (default, limited) = (|| publisher(false), || publisher(false).message_bytes_max(4_096));
+    let engine = |transport| transport::builder_on(transport, wakeful_testkit::seeded()).build().unwrap();
+    for (transport, publisher, name) in [
+        (Libzmq, default().queue_records_max(1), "queue_records_max"),
+        (Libzmq, default().queue_records_max(u32::MAX), "queue_records_max"),
+        (Libzmq, limited().queue_bytes_max(16_383), "queue_bytes_max"),
+        (Libzmq, limited().numbered().queue_bytes_max(131_071), "queue_bytes_max"),
+        (Libzmq, default().filters_queued_max(0), "filters_queued_max"),
+        (Direct, default().queue_bytes_max(16_383), "queue_bytes_max"),
+        (Direct, default().filters_queued_max(0), "filters_queued_max"),
     ] {
-        assert!(
-            matches!(node.engine.bind_publisher(publisher), Err(RegisterError::Setting(error)) if error.setting == name)
-        );
+        let refused = engine(transport).bind_publisher(publisher);
+        assert!(matches!(refused, Err(RegisterError::Setting(error)) if error.setting == name), "{name}");
     }
-    assert!(matches!(
-        node.engine.subscribe(subscriber(true).queue_records_max(0)),
-        Err(RegisterError::Setting(_))
-    ));
+    for (transport, subscriber) in
+        [(Libzmq, subscriber(true).queue_records_max(0)), (Direct, subscriber(true).queue_bytes_max(16_383))]
+    {
+        assert!(matches!(engine(transport).subscribe(subscriber), Err(RegisterError::Setting(_))));
+    }
 }
 
 #[test]
@@ -175,12 +179,12 @@ fn counts(source: &mut wakeful_testkit::Node) -> Vec<usize> {
 
 #[test]
 fn a_subscriber_that_takes_the_place_of_another_is_reported() {
-    let (mut source, sink) = pair(publisher(false).report_subscribers(), subscriber(false));
+    let (mut source, sink) = pair(publisher(true).report_subscribers(), subscriber(true));
     let at = sink.engine.snapshot().intents[0].endpoint.clone();
     let _ = (source.pass(STEP), source.events());
     drop(sink);
     until(&mut [&mut source], "no subscriber", |nodes| nodes[0].engine.snapshot().topologies[0].ready == 0);
-    let mut next = subscribe(subscriber(false), &at);
+    let mut next = subscribe(subscriber(true), &at);
     until(&mut [&mut source, &mut next], "the next", |nodes| {
         nodes[0].engine.snapshot().topologies[0].ready == 1
     });

@@ -1,13 +1,12 @@
 //! `try_publish` waits for the subscribers that a publisher requires, so that their restarts lose nothing.
 
-use wakeful::{
-    Event, HostState, LostReason, OwnedEvent, RegisterError, SendError, Subscriber, Transport, host_fn,
-};
+use wakeful::{Event, HostState, LostReason, OwnedEvent, RegisterError, SendError, Transport, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::{Node, channel, context, ms, pass_all, s, seeded, settle, transport, until};
 
 use super::backpressure::is_writable;
 use super::stream_ends::{connect, direct};
-use super::{expect, publish, publisher, subscribe, subscriber};
+use super::{expect, publish, publisher, subscribe, subscriber, unfiltered};
 
 fn offer(source: &mut Node, topic: &str) -> Result<(), SendError> {
     source.engine.try_publish(&channel(), topic.as_bytes(), &[b"x"])
@@ -25,8 +24,7 @@ fn a_record_is_refused_until_enough_subscribers_want_its_topic() {
         publish(&mut source, "t1", "regardless");
         expect(&mut source, &mut first, &["t1=regardless"]);
 
-        let other_topics = Subscriber::new(channel()).filter(b"u");
-        let mut second = subscribe(if is_numbered { other_topics.numbered() } else { other_topics }, &at);
+        let mut second = subscribe(unfiltered(is_numbered).filter(b"u"), &at);
         expect(&mut source, &mut second, &["ready"]);
         settle(&mut [&mut second, &mut source]);
         source.events();
@@ -83,7 +81,7 @@ fn a_draining_subscriber_counts_until_its_cancel_and_is_reported_until_it_discon
 /// Its drain would not wait for a publisher of which it has heard nothing.
 #[test]
 fn a_numbered_subscriber_counts_only_once_it_has_heard_from_the_publisher() {
-    let (mut source, at) = direct(publisher(true).require_subscribers(1));
+    let (mut source, at) = direct(publisher(true).numbered().require_subscribers(1));
     let raw = context().socket(zmq::XSUB).unwrap();
     raw.set_rcvtimeo(30_000).unwrap();
     raw.connect(wakeful_testkit::tls::through(&at).as_str()).unwrap();
@@ -123,12 +121,13 @@ fn a_publisher_on_libzmq_cannot_require_any() {
 fn a_million_records_reach_a_reader_that_restarts_20_times() {
     const RECORDS: u32 = 1_000_000;
     const LIVES: u32 = 21;
-    let (mut source, at) = direct(publisher(true).require_subscribers(1).queue_records_max(4));
+    let (mut source, at) = direct(publisher(true).numbered().require_subscribers(1).with_queue(4, 4));
     let (mut sent, mut received) = (0_u32, 0_u32);
     for life in 1..=LIVES {
         let transport = [Transport::Direct, Transport::Libzmq][life as usize % 2];
         let mut sink = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
-        let end = if life % 3 == 0 { subscriber(true).backpressure() } else { subscriber(true) };
+        let end = subscriber(true).numbered();
+        let end = if life % 3 == 0 { end.backpressure() } else { end };
         sink.engine.subscribe(end.publisher(at.clone())).unwrap();
         // The producer may run ahead only so far, or a drain could take all records before the last restart.
         let limit = RECORDS * life / LIVES;

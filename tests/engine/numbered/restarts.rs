@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wakeful::{Endpoint, Event, Sequence, host_fn};
+use wakeful::{Endpoint, Event, host_fn};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::STEP;
 use wakeful_testkit::{Node, settle, wait_until};
@@ -29,9 +29,9 @@ impl Mirror {
         self.states.entry(endpoint.to_string()).or_default()
     }
 
-    fn apply(&mut self, event: &Event<'_>, sequence: Option<Sequence>) {
+    fn apply(&mut self, event: &Event<'_>) {
         match event {
-            Event::Published { publisher, topic, parts, .. } => {
+            Event::Published { publisher, topic, parts, sequence, .. } => {
                 let state = self.of(publisher.endpoint());
                 let run = sequence.map(|it| it.run);
                 if state.run != run {
@@ -59,7 +59,7 @@ impl Mirror {
                 source.now += STEP;
             }
             sink.now += STEP;
-            let mut host = host_fn(|event, outbox| self.apply(&event, outbox.sequence()));
+            let mut host = host_fn(|event, _| self.apply(&event));
             sink.engine.turn_at(sink.now, &mut host).polled().unwrap();
             settle(&mut sources.iter_mut().collect::<Vec<_>>());
             self.of(at).topics.iter().map(|(topic, text)| format!("{topic}={text}")).eq(lines.iter().copied())
@@ -85,7 +85,7 @@ fn a_reconnect_loses_no_topic_and_a_restart_leaves_none_of_the_earlier_run() {
         mirror.expect(&mut sink, &mut sources, at, &["t1=a", "t2=b"]);
         mirror.expect(&mut sink, &mut sources, &neighbour_at, &["t1=other"]);
 
-        // The same run comes back. A numbered channel does not deliver "t1" again.
+        // The same run comes back. A subscriber with `numbered()` does not get "t1" again.
         proxy.tear();
         publish(&mut sources[0], "t2", "c");
         mirror.expect(&mut sink, &mut sources, at, &["t1=a", "t2=c"]);

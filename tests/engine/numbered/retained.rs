@@ -3,20 +3,18 @@
 use std::collections::BTreeMap;
 
 use wakeful::{Endpoint, EngineBuilder, OwnedEvent, Publisher, RegisterError, SendError, Transport};
+use wakeful_testkit::fanout::{Queued, WithQueue};
 use wakeful_testkit::{Dice, Node, channel, context, ms, settle, transport, until};
 
 use super::stream_ends::connect;
-use super::{expect, publish, publish_together, publisher, story, subscribe, subscriber};
+use super::{bind, expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
 /// The subscribers keep the transport of the run.
-pub(super) fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
-    let mut node = Node::of(
+pub(super) fn retaining(publisher: impl Into<Queued<Publisher>>, bytes_max: u64) -> (Node, Endpoint) {
+    let node = Node::of(
         transport::builder_on(Transport::Direct, wakeful_testkit::Config::default()).build().unwrap(),
     );
-    let at =
-        Endpoint::try_from(&node.engine.bind_publisher(publisher.retain_latest(bytes_max)).unwrap()).unwrap();
-    wakeful_testkit::claim(at.as_str());
-    (node, at)
+    bind(node, publisher.into().on(Transport::Direct).retain_latest(bytes_max).into())
 }
 
 #[test]
@@ -65,18 +63,25 @@ fn a_filter_that_comes_back_brings_the_retained_record_again() {
 }
 
 #[test]
-fn a_reconnect_brings_the_present_state_and_on_a_numbered_channel_only_its_changes() {
-    for (is_numbered, second) in [(false, "t1=a"), (true, "t2 missed 1")] {
+fn a_reconnect_brings_the_present_state_and_to_a_subscriber_with_the_setting_only_its_changes() {
+    let mut cases = vec![
+        (false, subscriber(false), &["ready", "t1=a", "t2=d"][..]),
+        (true, subscriber(true).numbered(), &["ready", "t2 missed 1", "t2=d"]),
+    ];
+    if transport::is_all_direct() {
+        cases.push((true, subscriber(true), &["ready", "t1=a", "t2 missed 1", "t2=d"]));
+    }
+    for (is_numbered, subscriber, lines) in cases {
         let (mut source, at) = retaining(publisher(is_numbered), 1 << 20);
         publish_together(&mut source, [("t1", "a"), ("t2", "b")]);
-        let mut sink = subscribe(subscriber(is_numbered), &at);
+        let mut sink = subscribe(subscriber, &at);
         expect(&mut source, &mut sink, &["ready", "t1=a", "t2=b"]);
         sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
         settle(&mut [&mut sink, &mut source]);
         story(&mut sink);
         publish_together(&mut source, [("t2", "c"), ("t2", "d")]);
         sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
-        expect(&mut source, &mut sink, &["ready", second, "t2=d"]);
+        expect(&mut source, &mut sink, lines);
     }
 }
 
@@ -117,7 +122,7 @@ fn a_publisher_on_libzmq_refuses_to_retain() {
 #[test]
 fn a_replay_far_beyond_the_queue_drops_nothing_and_never_follows_a_newer_record() {
     for (seed, is_numbered, keeps_latest) in [(1, false, false), (2, true, false), (3, true, true)] {
-        let end = publisher(is_numbered).queue_records_max(100);
+        let end = publisher(is_numbered).with_queue(100, 4_000).on(Transport::Direct);
         let (mut source, at) = retaining(if keeps_latest { end.keep_latest() } else { end }, 1 << 30);
         let (mut dice, mut state, mut seen, mut versions) =
             (Dice(seed), BTreeMap::new(), BTreeMap::new(), 0..3_080_u32);
@@ -167,7 +172,7 @@ fn a_retained_copy_of_a_record_that_still_waits_is_no_gap() {
 #[test]
 fn new_records_behind_a_stalled_replay_may_still_fill_the_socket() {
     wakeful_testkit::transport::pin(Transport::Direct);
-    let (mut source, at) = retaining(publisher(true).queue_records_max(100), 1 << 30);
+    let (mut source, at) = retaining(publisher(true).with_queue(100, 3), 1 << 30);
     (0..2_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"x".repeat(4_000)));
     let mut sink = subscribe(subscriber(true), &at);
     until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
@@ -215,10 +220,10 @@ pub(super) fn collect(sink: &mut Node, state: &mut BTreeMap<Vec<u8>, u8>) {
 fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
     // The changes overflow a queue of 1,000.
     for is_numbered in [false, true] {
-        let (mut source, at) = retaining(publisher(is_numbered).queue_records_max(1_000), 1 << 30);
+        let (mut source, at) = retaining(publisher(is_numbered).with_queue(1_000, 1_000), 1 << 30);
         (0..20_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"a".repeat(1_000)));
         // With a longer queue, the thread of libzmq and the kernel can take all changes.
-        let mut sink = subscribe(subscriber(is_numbered).queue_records_max(10), &at);
+        let mut sink = subscribe(subscriber(is_numbered).with_queue(10, 1_000), &at);
         until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
         (0..10_000).for_each(|half| publish(&mut source, &format!("t{}", 2 * half), &"b".repeat(1_000)));
         assert!(source.engine.snapshot().counters.published_dropped > 0);
@@ -232,8 +237,8 @@ fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
 
 /// Returns a publisher and its subscriber, whose full queue has dropped 20 quiet topics.
 fn with_dropped_topics() -> (Node, Node) {
-    let source = retaining(publisher(true).queue_records_max(10), 1 << 30);
-    let (mut source, sink) = connect(source, subscriber(true).queue_records_max(2));
+    let source = retaining(publisher(true).with_queue(10, 100_000), 1 << 30);
+    let (mut source, sink) = connect(source, subscriber(true).with_queue(2, 100_000));
     for topic in 0..20 {
         overflow(&mut source);
         publish(&mut source, &format!("t{topic}"), "quiet");
@@ -284,8 +289,8 @@ fn a_publisher_that_drains_sends_its_counts_and_then_the_topics_that_it_owes() {
 
 #[test]
 fn the_owed_topics_of_a_removed_filter_are_not_sent() {
-    let source = retaining(publisher(true).queue_records_max(10), 1 << 30);
-    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
+    let source = retaining(publisher(true).with_queue(10, 100_000), 1 << 30);
+    let (mut source, mut sink) = connect(source, subscriber(true).with_queue(2, 100_000));
     (0..500).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"x".repeat(100_000)));
     sink.engine.remove_filter(&channel(), b"t").unwrap();
     sink.flush();
@@ -298,7 +303,7 @@ fn the_owed_topics_of_a_removed_filter_are_not_sent() {
 fn the_replays_of_many_filters_wait_for_a_full_link_together() {
     let (mut source, at) = retaining(publisher(true).keep_latest(), 1 << 30);
     (0..100).for_each(|topic| publish(&mut source, &format!("u{topic:02}"), &"x".repeat(100)));
-    let (mut source, mut sink) = connect((source, at), subscriber(true).queue_records_max(2));
+    let (mut source, mut sink) = connect((source, at), subscriber(true).with_queue(2, 100_000));
     for _ in 0..10 {
         overflow(&mut source);
         settle(&mut [&mut source]);

@@ -1,6 +1,7 @@
 //! A draining subscriber gets the retained records that it lacks. Any other cancel ends a replay at once.
 
 use wakeful::OwnedEvent;
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Node, channel, context, ms, s, settle, until};
@@ -43,7 +44,7 @@ fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at
     const TOPICS: u64 = 100_000;
     // The burst overflows a queue of 1,000.
     for is_numbered in [false, true] {
-        let source = direct(publisher(is_numbered).queue_records_max(1_000).retain_latest(1 << 30));
+        let source = direct(publisher(is_numbered).retain_latest(1 << 30).with_queue(1_000, 200));
         let (mut source, mut sink) = connect(source, subscriber(is_numbered));
         let topics: Vec<_> = (0..TOPICS).map(|topic| format!("t{topic}")).collect();
         let text = "x".repeat(200);

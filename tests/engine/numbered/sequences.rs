@@ -1,17 +1,18 @@
 //! The numbers that hosts can read, and the first records of a topic.
 
-use wakeful::{Event, Publisher, Sequence, host_fn};
+use wakeful::{Event, OwnedEvent, Sequence, host_fn};
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::{any_path, channel, settle, wait_until};
 
 use super::wire::{STATUS, counts, raw_pair, records};
-use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
+use super::{hear, pair, publish, publish_together, publisher, publisher_at, story, subscriber};
 
 #[test]
 fn a_handler_reads_the_number_that_the_publisher_has_read() {
     for (is_numbered, keeps_latest) in [(true, false), (true, true), (false, false)] {
         let end = subscriber(is_numbered);
-        let (mut source, mut sink) =
-            pair(publisher(is_numbered), if keeps_latest { end.keep_latest() } else { end });
+        let source = if is_numbered { publisher(true) } else { publisher(false).classic() };
+        let (mut source, mut sink) = pair(source, if keeps_latest { end.keep_latest() } else { end });
         let number = |sequence: Option<Sequence>| sequence.map(|it| it.number);
         assert_eq!(number(source.engine.last_sequence(&channel(), b"t")), is_numbered.then_some(0));
         // The batch is longer than a share, so a part of it is held.
@@ -20,11 +21,11 @@ fn a_handler_reads_the_number_that_the_publisher_has_read() {
         let mut last = None;
         wait_until("the last record", || {
             let mut host = host_fn(|event, outbox| {
-                let Event::Published { parts, .. } = event else {
+                let Event::Published { parts, sequence, .. } = event else {
                     return assert_eq!(outbox.sequence(), None);
                 };
                 let place = u64::from(parts.get(0).unwrap()[0]);
-                assert_eq!(number(outbox.sequence()), is_numbered.then_some(place));
+                assert_eq!((number(sequence), outbox.sequence()), (is_numbered.then_some(place), sequence));
                 last = last.or((place == 200).then(|| outbox.sequence()));
             });
             let _ = (source.turn(), sink.engine.turn_at(sink.now, &mut host));
@@ -55,8 +56,9 @@ fn lost_first_records_are_reported_from_the_first_counts_on() {
 #[test]
 fn a_subscriber_that_has_just_become_ready_learns_of_a_first_record_that_met_a_full_queue() {
     // A Unix socket stays full. TCP's timers could make room for the first record.
-    let publisher = Publisher::new(channel(), any_path()).numbered();
-    let (mut source, mut sink) = pair(publisher.queue_records_max(2), subscriber(true).queue_records_max(2));
+    let publisher = publisher_at(any_path(), true);
+    let (mut source, mut sink) =
+        pair(publisher.with_queue(2, 1 << 20), subscriber(true).with_queue(2, 1 << 20));
     // Each round lets the sockets take what they can.
     for _ in 0..30 {
         publish_together(&mut source, [("t", vec![b'x'; 1 << 20])]);
@@ -92,6 +94,9 @@ fn an_inbox_keeps_the_number_of_each_record() {
         sink.engine.turn_at(sink.now, &mut inbox).polled().unwrap();
         inbox.len() == 2
     });
-    assert_eq!(inbox.pop_with_sequence().unwrap().1.unwrap().number, 1);
-    assert_eq!(inbox.pop_with_sequence().unwrap().1, source.engine.last_sequence(&channel(), b"t"));
+    let [first, second] = [(); 2].map(|()| match inbox.pop() {
+        Some(OwnedEvent::Published { sequence, .. }) => sequence,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!((first.unwrap().number, second), (1, source.engine.last_sequence(&channel(), b"t")));
 }

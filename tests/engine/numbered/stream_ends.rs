@@ -4,6 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, OwnedEvent, Publisher, Subscriber, Transport, host_fn};
+use wakeful_testkit::fanout::{Queued, WithQueue};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{
@@ -12,21 +13,24 @@ use wakeful_testkit::{
 };
 
 use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
-use super::{broadcast, expect, hear, publish, publisher, step_until, subscribe, subscriber};
+use super::{
+    bind, broadcast, expect, hear, numbered_ends, publish, publisher, publisher_at, step_until, subscribe,
+    subscriber, unfiltered,
+};
 
-/// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
-pub(super) fn direct(publisher: Publisher) -> (Node, Endpoint) {
+/// Starts a publisher on the direct transport, which has markers. Subscribers keep the transport of the run.
+pub(super) fn direct(publisher: impl Into<Queued<Publisher>>) -> (Node, Endpoint) {
     on(Transport::Direct, publisher)
 }
 
-pub(super) fn on(transport: Transport, publisher: Publisher) -> (Node, Endpoint) {
-    let mut node = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
-    let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
-    claim(at.as_str());
-    (node, at)
+pub(super) fn on(transport: Transport, publisher: impl Into<Queued<Publisher>>) -> (Node, Endpoint) {
+    bind(Node::of(transport::builder_on(transport, seeded()).build().unwrap()), publisher.into())
 }
 
-pub(super) fn connect((mut source, at): (Node, Endpoint), subscriber: Subscriber) -> (Node, Node) {
+pub(super) fn connect(
+    (mut source, at): (Node, Endpoint),
+    subscriber: impl Into<Queued<Subscriber>>,
+) -> (Node, Node) {
     let mut sink = subscribe(subscriber, &at);
     expect(&mut source, &mut sink, &["ready"]);
     (source, sink)
@@ -91,8 +95,8 @@ fn a_slow_subscriber_with_a_short_queue_handles_all_that_its_publisher_has_queue
     // The publisher queues more than 64 MiB.
     for is_numbered in [false, true] {
         let (mut source, mut sink) = connect(
-            broadcast(publisher(is_numbered).queue_records_max(1_000)),
-            subscriber(is_numbered).queue_records_max(10),
+            broadcast(publisher(is_numbered).with_queue(1_000, 200_000)),
+            subscriber(is_numbered).with_queue(10, 200_000),
         );
         publish_many(&mut source, 1_000, 200_000);
         assert_eq!(drain(&mut sink, ms(10), ms(10), |_| _ = source.pass(ms(10))), Drained::whole(1_000));
@@ -117,7 +121,7 @@ fn the_marker_ends_the_stream_of_a_publisher_that_turns_rarely() {
 fn beside_a_live_feed_a_drain_ends_within_a_second_and_without_a_gap() {
     for is_numbered in [false, true] {
         for is_direct in [false, true] {
-            let start = if is_direct { direct } else { broadcast };
+            let start = if is_direct { direct } else { broadcast as fn(_) -> _ };
             let (mut source, mut sink) = connect(start(publisher(is_numbered)), subscriber(is_numbered));
             let began = sink.now;
             let drained = drain(&mut sink, ms(20), ms(0), |_| {
@@ -136,8 +140,8 @@ fn beside_a_live_feed_a_drain_ends_within_a_second_and_without_a_gap() {
 
 #[test]
 fn without_a_marker_the_counts_that_come_after_the_cancel_still_show_earlier_drops() {
-    let source = on(Transport::Libzmq, publisher(true).queue_records_max(2));
-    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
+    let source = on(Transport::Libzmq, publisher(true).numbered().with_queue(2, 500_000));
+    let (mut source, mut sink) = connect(source, subscriber(true).numbered().with_queue(2, 500_000));
     publish_many(&mut source, 100, 500_000);
     let drained = drain(&mut sink, ms(10), ms(0), |turn| {
         if turn % 15 == 0 && (15..=60).contains(&turn) {
@@ -153,15 +157,17 @@ fn without_a_marker_the_counts_that_come_after_the_cancel_still_show_earlier_dro
 
 #[test]
 fn a_slow_subscriber_that_drains_lets_its_publisher_finish_early() {
-    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
-    publish_many(&mut source, 400, 50_000);
-    source.engine.drain(source.now + s(2)).unwrap();
-    let drained = drain(&mut sink, ms(10), ms(10), |turn| {
-        if turn > 30 {
-            let _ = source.pass(ms(10));
-        }
-    });
-    assert_eq!(drained, Drained::whole(400));
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, mut sink) = connect(direct(publisher), subscriber);
+        publish_many(&mut source, 400, 50_000);
+        source.engine.drain(source.now + s(2)).unwrap();
+        let drained = drain(&mut sink, ms(10), ms(10), |turn| {
+            if turn > 30 {
+                let _ = source.pass(ms(10));
+            }
+        });
+        assert_eq!(drained, Drained::whole(400));
+    }
 }
 
 #[test]
@@ -186,7 +192,7 @@ fn a_plain_publisher_that_the_cancel_has_silenced_gets_no_verdict() {
 
 #[test]
 fn a_subscriber_that_leaves_its_queue_behind_makes_the_drain_of_the_publisher_incomplete() {
-    let (mut source, sink) = connect(direct(publisher(true)), subscriber(true).queue_records_max(2));
+    let (mut source, sink) = connect(direct(publisher(true)), subscriber(true).with_queue(2, 500_000));
     publish_many(&mut source, 100, 500_000);
     source.engine.drain(source.now + s(40)).unwrap();
     drop(sink);
@@ -220,7 +226,7 @@ fn a_subscriber_without_filters_may_leave_ahead_of_the_output() {
 /// The publisher may have closed by then. Any write would make its kernel discard what it still holds.
 #[test]
 fn a_subscriber_writes_nothing_when_it_becomes_ready() {
-    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    let (raw, mut sink) = silent_raw_pair(subscriber(true).numbered());
     raw.0.set_nonblocking(true).unwrap();
     let written = |sink: &mut Node| {
         settle(&mut [sink]);
@@ -238,7 +244,8 @@ fn a_subscriber_writes_nothing_when_it_becomes_ready() {
 #[test]
 fn a_subscriber_that_dies_makes_the_drain_incomplete_unless_it_has_read_all_records() {
     for (is_numbered, has_read) in [(false, false), (true, false), (false, true), (true, true)] {
-        let (mut source, at) = direct(publisher(is_numbered));
+        let (mut source, at) =
+            direct(if is_numbered { publisher(true).numbered() } else { publisher(false) });
         let mut raw = std::net::TcpStream::connect(wakeful_testkit::tls::address(&at)).unwrap();
         zmtp::shake_hands_with(&mut source, &mut raw, "SUB", b"").unwrap();
         raw.write_all(b"\x00\x02\x01t").unwrap();
@@ -259,7 +266,7 @@ fn a_subscriber_that_dies_makes_the_drain_incomplete_unless_it_has_read_all_reco
 /// The cancel would make the kernel of that publisher discard what it still holds.
 #[test]
 fn the_last_records_of_a_publisher_that_has_gone_are_read_before_the_cancel() {
-    let (mut source, mut sink) = connect(direct(publisher(false)), subscriber(false).queue_records_max(10));
+    let (mut source, mut sink) = connect(direct(publisher(false)), subscriber(false).with_queue(10, 2_000));
     publish_many(&mut source, 400, 2_000);
     drop(source.into_engine());
     assert_eq!(drain(&mut sink, ms(10), ms(10), |_| {}), Drained::whole(400));
@@ -287,7 +294,7 @@ fn beside_a_live_feed_a_drain_with_a_short_deadline_is_complete() {
 #[test]
 fn a_full_queue_keeps_the_marker_which_tells_of_the_drops_before_it() {
     let (mut source, mut sink) =
-        connect(direct(publisher(true).queue_records_max(2)), subscriber(true).queue_records_max(2));
+        connect(direct(publisher(true).with_queue(2, 500_000)), subscriber(true).with_queue(2, 500_000));
     publish_many(&mut source, 100, 500_000);
     let began = sink.now;
     let drained = drain(&mut sink, ms(50), ms(0), |turn| {
@@ -304,13 +311,14 @@ fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_th
     transport::pin(Transport::Direct);
     let builder = transport::builder_on(Transport::Direct, seeded()).strict_budget(true);
     let mut source = Node::of(builder.build().unwrap());
-    let bound = source.engine.bind_publisher(publisher(true).queue_records_max(10)).unwrap();
+    let bound =
+        source.engine.bind_publisher(publisher(true).with_queue(10, 500_000).on(Transport::Direct)).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     claim(at.as_str());
     let (mut source, mut sink) = connect((source, at.clone()), subscriber(true));
     // One strict step cannot write the beacon to all of these.
     let _others = [(); 8].map(|()| {
-        let mut other = subscribe(Subscriber::new(channel()).numbered(), &at);
+        let mut other = subscribe(unfiltered(true).filters_later(), &at);
         expect(&mut source, &mut other, &["ready"]);
         other
     });
@@ -341,21 +349,23 @@ fn a_publisher_that_never_sends_its_marker_gets_a_verdict_and_the_drain_is_incom
 
 #[test]
 fn a_subscriber_that_resumes_has_its_filters_again_and_learns_what_it_has_missed() {
-    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
-    publish(&mut source, "t", "before");
-    expect(&mut source, &mut sink, &["t=before"]);
-    sink.engine.drain(sink.now + s(40)).unwrap();
-    pass_all(&mut [&mut sink], ms(300), ms(100));
-    sink.engine.add_filter(&channel(), b"u").unwrap();
-    settle(&mut [&mut source]);
-    assert_eq!(source.engine.snapshot().subscribers[0].filters, 0);
-    publish(&mut source, "t", "meanwhile");
-    sink.engine.resume().unwrap();
-    settle(&mut [&mut sink, &mut source]);
-    publish(&mut source, "t", "after");
-    publish(&mut source, "u", "new");
-    expect(&mut source, &mut sink, &["t missed 1", "t=after", "u=new"]);
-    assert_eq!(drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source])), Drained::whole(0));
+    for (publisher, subscriber) in numbered_ends() {
+        let (mut source, mut sink) = connect(direct(publisher), subscriber);
+        publish(&mut source, "t", "before");
+        expect(&mut source, &mut sink, &["t=before"]);
+        sink.engine.drain(sink.now + s(40)).unwrap();
+        pass_all(&mut [&mut sink], ms(300), ms(100));
+        sink.engine.add_filter(&channel(), b"u").unwrap();
+        settle(&mut [&mut source]);
+        assert_eq!(source.engine.snapshot().subscribers[0].filters, 0);
+        publish(&mut source, "t", "meanwhile");
+        sink.engine.resume().unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        publish(&mut source, "t", "after");
+        publish(&mut source, "u", "new");
+        expect(&mut source, &mut sink, &["t missed 1", "t=after", "u=new"]);
+        assert_eq!(drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source])), Drained::whole(0));
+    }
 }
 
 #[test]
@@ -389,7 +399,7 @@ fn replaying_from(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) 
     let (mut source, at) = direct(publisher.retain_latest(1 << 30));
     let text = "x".repeat(3_000);
     (0..RETAINED).for_each(|topic| publish(&mut source, &format!("t{topic}"), &text));
-    let mut sink = subscribe(subscriber.queue_records_max(10), &at);
+    let mut sink = subscribe(subscriber.with_queue(10, 3_000), &at);
     step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
     (source, sink)
 }
@@ -433,7 +443,7 @@ fn a_drain_gets_the_rest_of_a_replay() {
 #[test]
 fn a_replay_does_not_keep_the_live_feed_of_a_draining_subscriber_going() {
     // A drain reads so quickly that a TCP buffer can grow to hold the whole replay. The buffer of a path cannot grow.
-    let on_path = Publisher::new(channel(), any_path()).numbered();
+    let on_path = publisher_at(any_path(), true);
     let (mut source, mut sink) = replaying_from(on_path, subscriber(true));
     sink.engine.drain(sink.now + s(40)).unwrap();
     pass_all(&mut [&mut sink], s(1), ms(100));
@@ -445,7 +455,7 @@ fn a_replay_does_not_keep_the_live_feed_of_a_draining_subscriber_going() {
 #[test]
 fn a_filter_that_a_drain_has_cancelled_ends_with_its_replay_unless_it_is_set_again() {
     for is_resumed in [false, true] {
-        let (mut source, at) = direct(publisher(true).retain_latest(1 << 20));
+        let (mut source, at) = direct(publisher(true).numbered().retain_latest(1 << 20));
         (0..300).for_each(|topic| publish(&mut source, &format!("t{topic}"), ""));
         let mut changes = vec![&b"\x01t"[..], b"\x01\x01ZLF1N\x00\x01", b"\x00t", b"\x00\x01ZLF1N\x00\x01"];
         changes.extend(is_resumed.then_some(&b"\x01t"[..]));
@@ -477,7 +487,7 @@ fn read_to_marker(source: &mut Node, at: &Endpoint, changes: &[&[u8]]) -> (zmq::
 /// WIRE.md, "Markers".
 #[test]
 fn a_marker_names_its_change_and_follows_the_replay_for_it() {
-    let (mut source, at) = direct(publisher(true).retain_latest(1 << 20).filters_max(1));
+    let (mut source, at) = direct(publisher(true).numbered().retain_latest(1 << 20).filters_max(1));
     (0..300).for_each(|topic| publish(&mut source, &format!("t{topic}"), ""));
     let changes = [&b"\x01\x01ZLF1N\x01\x02"[..], b"\x01t", b"\x00\x01ZLF1N\x01\x02"];
     let (_raw, seen) = read_to_marker(&mut source, &at, &changes);
@@ -488,7 +498,7 @@ fn a_marker_names_its_change_and_follows_the_replay_for_it() {
 
 #[test]
 fn a_drain_waits_for_a_publisher_that_has_sent_only_its_first_marker() {
-    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    let (raw, mut sink) = silent_raw_pair(subscriber(true).numbered());
     raw.send(STATUS, &[&marker(1)]);
     let drained = drain(&mut sink, ms(100), ms(0), |turn| match turn {
         20 => raw.send(b"t", &[&records(0, 0, &["slow"])]),
@@ -508,7 +518,7 @@ fn the_marker_of_another_subscriber_does_not_make_a_drain_wait_for_one() {
 
 #[test]
 fn a_publisher_that_dies_after_its_marker_leaves_the_drain_complete() {
-    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    let (raw, mut sink) = silent_raw_pair(subscriber(true).numbered());
     raw.send(STATUS, &[&marker(1)]);
     raw.send(b"t", &[&records(0, 0, &["slow"; 100])]);
     let drained = drain(&mut sink, ms(20), ms(20), |turn| match turn {

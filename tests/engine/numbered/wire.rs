@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use wakeful::TOPICS_MAX;
+use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::{Node, s, until, zmtp};
 
@@ -55,7 +56,7 @@ pub(super) fn raw_pair() -> (RawPublisher, Node) {
 }
 
 pub(super) fn raw_pair_of(subscriber: wakeful::Subscriber) -> (RawPublisher, Node) {
-    let (raw, mut sink) = silent_raw_pair(subscriber);
+    let (raw, mut sink) = silent_raw_pair(subscriber.numbered());
     raw.send(STATUS, &[&counts(&[])]);
     hear(&mut sink, &["ready"]);
     (raw, sink)
@@ -78,7 +79,7 @@ pub(super) fn silent_raw_pair(subscriber: wakeful::Subscriber) -> (RawPublisher,
 
 #[test]
 fn a_plain_sub_sees_shared_frames_counts_the_usual_beacon_and_the_stop() {
-    let (mut source, at) = broadcast(publisher(true));
+    let (mut source, at) = broadcast(publisher(true).numbered());
     let mut raw = Raw::subscriber(&at);
     until(&mut [&mut source], "a first frame", |nodes| {
         let _ = nodes[0].pass(s(5));
@@ -144,7 +145,7 @@ fn a_subscriber_counts_the_gaps_of_a_named_topic_from_its_dropped_envelope_on() 
 /// Such a subscriber need not know envelopes of kind 4, also behind a proxy.
 #[test]
 fn a_subscriber_that_has_not_asked_for_names_gets_none() {
-    let (mut source, at) = super::stream_ends::direct(publisher(true).queue_records_max(2));
+    let (mut source, at) = super::stream_ends::direct(publisher(true).numbered().with_queue(2, 8 << 20));
     let mut raw = Raw::subscriber(&at);
     until(&mut [&mut source], "a first frame", |nodes| {
         let _ = nodes[0].pass(s(5));

@@ -196,7 +196,7 @@ fn engine() -> Engine {
 fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
     let setters: &[Setter<EngineBuilder>] = setters!(
         receiving_time_max share_time_max share_bytes_max tls_time_max spin_time_max deferred_flush
-        window_budget_bytes window_bytes_max queue_frames_max published_records_max pause_records_max
+        window_budget_bytes window_bytes_max queue_frames_max pause_records_max
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
         strict_budget reserve_connections dscp cap_retransmission shared_memory_bytes_max ring_bytes
     );
@@ -229,25 +229,26 @@ fn the_manual_has_the_defaults_and_bounds_of_servers_clients_and_nodes() {
 
 #[test]
 fn the_manual_has_the_defaults_and_bounds_of_fanout() {
+    /// Returns an engine on the transport that has the queue of these settings.
+    fn engine_for(end: &impl Debug) -> Engine {
+        let counts_records = format!("{end:?}").contains("records_max: Some");
+        let transport = if counts_records { Transport::Libzmq } else { Transport::Direct };
+        EngineBuilder::new().transport(transport).build().unwrap()
+    }
     let setters: &[Setter<Publisher>] = setters!(
-        queue_records_max filters_queued_max filters_max subscribers_max retain_latest require_subscribers;
-        numbered keep_latest report_subscribers;
-        "queue_bytes_max(bytes, _)" => |end, bytes| Some(end.queue_bytes_max(bytes, 4 << 10)),
-        "queue_bytes_max(_, record)" => |end, bytes| Some(end.queue_bytes_max(u64::MAX, u32::of(bytes)?))
+        queue_records_max queue_bytes_max message_bytes_max filters_queued_max filters_max subscribers_max retain_latest
+        require_subscribers;
+        numbered classic keep_latest report_subscribers
     );
-    check(
-        "publisher",
-        &Publisher::new(name("a"), any_port()),
-        |end| engine().bind_publisher(end).is_ok(),
-        setters,
-    );
+    let publisher = Publisher::new(name("a"), any_port());
+    check("publisher", &publisher, |end| engine_for(&end).bind_publisher(end).is_ok(), setters);
 
     let setters: &[Setter<Subscriber>] = setters!(
-        queue_records_max message_bytes_max; numbered keep_latest report_caught_up backpressure;
-        "queue_bytes_max(bytes, _)" => |end, bytes| Some(end.queue_bytes_max(bytes, 4 << 10)),
-        "queue_bytes_max(_, record)" => |end, bytes| Some(end.queue_bytes_max(u64::MAX, u32::of(bytes)?))
+        queue_records_max queue_bytes_max message_bytes_max;
+        numbered classic keep_latest report_caught_up backpressure filters_later
     );
-    check("subscriber", &Subscriber::new(name("a")), |end| engine().subscribe(end).is_ok(), setters);
+    let subscriber = Subscriber::new(name("a")).filter(b"");
+    check("subscriber", &subscriber, |end| engine_for(&end).subscribe(end).is_ok(), setters);
 }
 
 #[test]
@@ -295,7 +296,7 @@ fn engine_with_everything() -> Engine {
     engine.connect(Client::new(name("b"), rid()).servers_later()).unwrap();
     engine.join(MeshNode::new("c".parse().unwrap(), rid())).unwrap();
     engine.bind_publisher(Publisher::new(name("d"), any_port())).unwrap();
-    engine.subscribe(Subscriber::new(name("e"))).unwrap();
+    engine.subscribe(Subscriber::new(name("e")).filters_later()).unwrap();
     let listener = SessionListener::new(name("f"), "tls://127.0.0.1:0".parse().unwrap()).tls(tls.clone());
     let bound = engine.listen_sessions(listener).unwrap();
     engine.dial_session(SessionDialler::new(name("g"), (&bound).try_into().unwrap()).tls(tls)).unwrap();

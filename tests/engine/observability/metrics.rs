@@ -34,7 +34,7 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
     let bound =
         server.engine.bind_publisher(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
     let at = wakeful::Endpoint::try_from(&bound.unwrap()).unwrap();
-    client.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
+    client.engine.subscribe(Subscriber::new(ticks).filters_later().publisher(at)).unwrap();
     settle(&mut [&mut server, &mut client]);
     server
         .engine

@@ -27,7 +27,7 @@ const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused not
 /// All values of the label `reason` of `wakeful_connect_failures_total`.
 const FAILED: &str = "unreachable notZeroMq keyRefused wrongKey noKeys keysWanted timedOut refused unexpected protocol \
                       noSocket \
-    notNumbered secretRefused noSecret permissionDenied wrongSocket tlsWanted";
+    notNumbered numbered secretRefused noSecret permissionDenied wrongSocket tlsWanted";
 
 /// Returns the reasons whose count in `metric` is above zero, with that count.
 fn counted(node: &Node, metric: &str, reasons: &str) -> Vec<(String, f64)> {
@@ -335,7 +335,7 @@ fn a_dial_names_the_kind_of_socket_that_it_has_met() {
         let mut server = Server::new(channel(), rid("server"), any_path());
         let mut publisher = Publisher::new(ticks(), any_path());
         let mut client = Client::new(channel(), rid("client"));
-        let mut subscriber = Subscriber::new(ticks());
+        let mut subscriber = Subscriber::new(ticks()).filters_later();
         if case == "secret" {
             let secret = || Secret::new("what all four of these ends know").unwrap();
             (server, publisher) = (server.secret(secret()), publisher.secret(secret()));

@@ -140,7 +140,7 @@ fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     assert!(snapshot.to_string().contains("3 more endpoints"), "{snapshot}");
 
     let ticks: ChannelName = "ticks".parse().unwrap();
-    let mut subscriber = Subscriber::new(ticks.clone());
+    let mut subscriber = Subscriber::new(ticks.clone()).filters_later();
     let mut publishers = Vec::new();
     for _ in 0..5 {
         let mut node = Node::new();

@@ -223,7 +223,9 @@ fn a_publisher_and_its_subscriber_see_each_other_and_a_described_rid_is_checked(
         let described =
             PublisherDescriptor { endpoint: at.clone(), rid: rid(name), generation: generation(1) };
         let mut node = under(&ours.member("reader").require_rid());
-        node.engine.subscribe(Subscriber::new(ticks()).described_publisher(described)).unwrap();
+        node.engine
+            .subscribe(Subscriber::new(ticks()).filters_later().described_publisher(described))
+            .unwrap();
         let mut outcome = None;
         until(&mut [&mut node, &mut publisher], "an outcome", |nodes| {
             // A subscriber is ready at the publisher's next beacon.
@@ -252,7 +254,7 @@ fn a_registration_that_could_not_verify_or_encrypt_is_refused() {
             engine.serve(server().tls(tls.clone())).err(),
             engine.bind_publisher(Publisher::new(ticks(), any()).tls(tls.clone())).err(),
             engine.connect(Client::new(channel(), rid("client")).server(at.clone()).tls(tls.clone())).err(),
-            engine.subscribe(Subscriber::new(ticks()).tls(tls.clone())).err(),
+            engine.subscribe(Subscriber::new(ticks()).filters_later().tls(tls.clone())).err(),
             engine.join(listening("a").tls(tls.clone())).err(),
         ]
     };

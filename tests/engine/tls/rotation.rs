@@ -120,8 +120,8 @@ fn a_mesh_pair_a_subscriber_and_a_publisher_each_end_once() {
         Endpoint::try_from(&node.engine.bind_publisher(Publisher::new(named(name), any())).unwrap()).unwrap()
     };
     let (outgoing, incoming) = (publish(&mut here, "out"), publish(&mut there, "in"));
-    here.engine.subscribe(Subscriber::new(named("in")).publisher(incoming)).unwrap();
-    there.engine.subscribe(Subscriber::new(named("out")).publisher(outgoing)).unwrap();
+    here.engine.subscribe(Subscriber::new(named("in")).filters_later().publisher(incoming)).unwrap();
+    there.engine.subscribe(Subscriber::new(named("out")).filters_later().publisher(outgoing)).unwrap();
     let bound = here.engine.join(listening("here")).unwrap().unwrap();
     there.engine.join(listening("there").peer(application(&bound))).unwrap();
     let has = |node: &Node, fits: fn(&OwnedEvent) -> bool| node.inbox.events.iter().any(fits);
@@ -154,7 +154,7 @@ fn a_refused_change_changes_nothing_and_own_settings_do_not_follow_the_engine() 
     let (ours, other) = (Authority::new("ours"), Authority::new("other"));
     let (mut node, shared) = serving(under(&ours.member("shared")));
     let own = node.serve(Server::new(named("own"), rid("server"), any()).tls(ours.member("own")));
-    node.engine.subscribe(Subscriber::new(ticks())).unwrap();
+    node.engine.subscribe(Subscriber::new(ticks()).filters_later()).unwrap();
     let without_authorities = other.issue(&["127.0.0.1"]).shown();
     assert_eq!(node.engine.set_tls(without_authorities), Err(RegisterError::TlsAuthoritiesMissing));
     assert_eq!(node.engine.set_tls(other.trusted()), Err(RegisterError::TlsCertificateMissing));

@@ -50,7 +50,7 @@ fn a_slow_subscriber_gets_whole_records_and_the_others_are_counted() {
     let (mut publisher, mut subscriber) = (under(&tls), under(&tls));
     let bound = publisher
         .engine
-        .bind_publisher(Publisher::new(ticks(), any()).queue_records_max(2).report_subscribers());
+        .bind_publisher(Publisher::new(ticks(), any()).queue_bytes_max(16 << 10).report_subscribers());
     let at = Endpoint::try_from(&bound.unwrap()).unwrap();
     subscriber.engine.subscribe(Subscriber::new(ticks()).publisher(at).filter(b"t")).unwrap();
     until(&mut [&mut publisher, &mut subscriber], "a subscriber", |nodes| {
