@@ -33,6 +33,7 @@ struct Counting {
     requests: usize,
     completed: usize,
     published: usize,
+    missed: u64,
     parts: usize,
 }
 
@@ -50,6 +51,7 @@ impl Host for Counting {
             }
             Event::Completed { .. } => self.completed += 1,
             Event::Published { .. } => self.published += 1,
+            Event::Gap { missed, .. } => self.missed += missed,
             Event::Lost { .. } => panic!("{event:?}"),
             _ => {}
         }
@@ -167,7 +169,8 @@ fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
 #[test]
 fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
     let mut nodes = Nodes::new(1);
-    let publisher = Publisher::new(named("ticks"), any()).numbered().keep_latest();
+    let publisher = Publisher::new(named("ticks"), any()).keep_latest();
+    let publisher = if transport::is_all_direct() { publisher } else { publisher.numbered() };
     let can_retain = nodes.all[0].0.transport() == wakeful::Transport::Direct;
     let publisher = if can_retain { publisher.retain_latest(1 << 20) } else { publisher };
     let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
@@ -192,9 +195,12 @@ fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
 
 /// Returns an engine that publishes, and its subscriber, which has had a record.
 fn feed(builder: wakeful::EngineBuilder) -> Nodes {
+    feed_of(builder, Publisher::new(channel(), wakeful_testkit::any_path()))
+}
+
+fn feed_of(builder: wakeful::EngineBuilder, publisher: Publisher) -> Nodes {
     let all = [builder, wakeful::EngineBuilder::new()].map(|it| (it.build().unwrap(), Counting::default()));
     let mut nodes = Nodes { channel: channel(), all: all.into(), now: clock::now(), step: Duration::ZERO };
-    let publisher = Publisher::new(channel(), wakeful_testkit::any_path());
     let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
     nodes.all[1].0.subscribe(Subscriber::new(channel()).filter(b"").publisher(at)).unwrap();
     wait_until("a record", || {
@@ -203,6 +209,88 @@ fn feed(builder: wakeful::EngineBuilder) -> Nodes {
         nodes.all[1].1.published > 0
     });
     nodes
+}
+
+/// Adds a subscriber of all topics to a [`feed`], and waits until it has had a record.
+fn join(nodes: &mut Nodes, subscriber: Subscriber) {
+    let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
+    let mut engine = wakeful::EngineBuilder::new().build().unwrap();
+    engine.subscribe(subscriber.filter(b"").publisher(at)).unwrap();
+    nodes.all.push((engine, Counting::default()));
+    wait_until("a record", || {
+        nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
+        nodes.turn();
+        nodes.all.last().unwrap().1.published > 0
+    });
+    // Further records of that wait may be on their way.
+    (0..10).for_each(|_| nodes.turn());
+}
+
+#[test]
+fn a_record_of_a_default_feed_allocates_nothing_whatever_its_topic_and_also_beside_a_classic_subscriber() {
+    let mut nodes = feed(wakeful::EngineBuilder::new());
+    for subscriber in [Subscriber::new(channel()), Subscriber::new(channel()).classic()] {
+        join(&mut nodes, subscriber);
+        // The longest topics have no numbers.
+        for (topics, topic_bytes) in [(1, 2), (1_000, 2), (10, 300)] {
+            let round = |nodes: &mut Nodes| {
+                nodes.all.iter_mut().for_each(|(_, host)| host.published = 0);
+                let mut topic = [0; 300];
+                for number in 0..1_000_u16 {
+                    topic[..2].copy_from_slice(&(number % topics).to_be_bytes());
+                    nodes.all[0].0.publish(&nodes.channel, &topic[..topic_bytes], &PARTS).unwrap();
+                }
+                nodes.until(|all| all[1..].iter().all(|(_, host)| host.published == 1_000));
+            };
+            assert_eq!(allocations(&mut nodes, round), 0, "{topics} topics of {topic_bytes} bytes");
+        }
+    }
+}
+
+#[test]
+fn frozen_subscribers_of_many_topics_take_a_few_bytes_for_each_which_return_when_they_leave() {
+    const TOPICS: u32 = 50_000;
+    const FROZEN: u32 = 20;
+    let publisher = Publisher::new(channel(), wakeful_testkit::any_path()).queue_bytes_max(1 << 20);
+    let mut nodes = feed_of(wakeful::EngineBuilder::new(), publisher);
+    let publish_all = |nodes: &mut Nodes, payload: &[u8]| {
+        for topic in 0..TOPICS {
+            nodes.all[0]
+                .0
+                .publish(&nodes.channel, format!("sensors/{topic:024}").as_bytes(), &[payload])
+                .unwrap();
+        }
+        nodes.all[0].0.flush();
+    };
+    let idle = |nodes: &mut Nodes| {
+        for _ in 0..50 {
+            nodes.now += ms(200);
+            let (engine, host) = &mut nodes.all[0];
+            while engine.turn_at(nodes.now, host).work_left {}
+        }
+    };
+    // The publisher's own table of topics stays, so it is filled first.
+    drop(nodes.all.pop());
+    idle(&mut nodes);
+    publish_all(&mut nodes, b"");
+    (0..FROZEN).for_each(|_| join(&mut nodes, Subscriber::new(channel())));
+    let mut frozen = nodes.all.split_off(1);
+    let grown = heap::measure(|| publish_all(&mut nodes, &[0; 1_000]));
+    assert!(nodes.all[0].0.snapshot().subscribers.iter().all(|it| it.dropped > u64::from(TOPICS) * 4 / 5));
+    assert!(grown.bytes_max < u64::from(4 * TOPICS * FROZEN) + (2 << 20), "{grown:?}");
+
+    // One of them thaws, and learns of each record.
+    let (mut engine, _) = frozen.pop().unwrap();
+    let (mut host, mut kept) = (Counting::default(), grown.bytes_current);
+    wait_until("each record or its gap", || {
+        let (source, source_host) = &mut nodes.all[0];
+        kept += heap::measure(|| _ = source.turn_at(nodes.now, source_host)).bytes_current;
+        let _ = engine.turn_at(nodes.now, &mut host);
+        host.published as u64 + host.missed == TOPICS.into()
+    });
+    drop((engine, frozen));
+    kept += heap::measure(|| idle(&mut nodes)).bytes_current;
+    assert!(nodes.all[0].0.snapshot().subscribers.is_empty() && kept < 256 << 10, "{kept} of {grown:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What an engine gives with nothing set, and how each default is turned off.
 
+mod agreement;
 mod dropped_topics;
 mod feeds;
 mod goodput;

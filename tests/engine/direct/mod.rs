@@ -1,5 +1,6 @@
 //! What only the direct transport does. All other tests run on it, too, with `TRANSPORT=direct`.
 
+mod agreement;
 mod closing;
 mod handshakes;
 mod meeting;

@@ -197,6 +197,7 @@ fn a_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
             source.engine.send_beacon(&ticks()).unwrap();
             total += 100;
         }
+        source.engine.flush();
         let counted = dropped(&source);
         assert_eq!([metric(&source), source.engine.snapshot().subscribers[0].dropped], [counted; 2]);
         source.engine.drain(source.now + s(60)).unwrap();

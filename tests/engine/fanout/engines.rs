@@ -104,13 +104,18 @@ fn a_closed_publisher_is_lost_at_once_and_ready_again_when_it_returns() {
     let mut subscriber = subscriber(&[&endpoint], &[b""]);
     ready(&mut publisher, &mut subscriber);
     heard(&mut subscriber);
+    // Only a subscriber that has agreed on numbering gets the notice of the stop.
+    let is_agreed = publisher.is_direct() && subscriber.is_direct();
     drop(publisher);
     let mut lost = Vec::new();
     until(&mut [&mut subscriber], "lost", |nodes| {
         lost.extend(heard(nodes[0]).lost);
         !lost.is_empty()
     });
-    assert_eq!(lost, vec![(endpoint.clone(), LostReason::Transport)]);
+    assert_eq!(
+        lost,
+        vec![(endpoint.clone(), if is_agreed { LostReason::Orderly } else { LostReason::Transport })]
+    );
     let mut again = Node::new();
     again.engine.bind_publisher(Publisher::new(ticks(), endpoint.as_str().parse().unwrap())).unwrap();
     until(&mut [&mut subscriber, &mut again], "ready again", |nodes| {

@@ -68,9 +68,9 @@ fn without_a_limit_a_record_and_its_topic_may_be_of_any_size() {
 
 /// Creates a subscriber with a size limit, and a trap that is ready as a publisher. A second publisher sends
 /// beacons.
-fn heard() -> (Stage, Trap, TcpStream) {
+fn heard(subscriber: Subscriber) -> (Stage, Trap, TcpStream) {
     let (trap, neighbour) = (Trap::new(), RawPublisher::new());
-    let options = Subscriber::new(ticks()).filter(b"").message_bytes_max(MESSAGE_BYTES_MIN);
+    let options = subscriber.filter(b"").message_bytes_max(MESSAGE_BYTES_MIN);
     let options = options.publisher(neighbour.endpoint.clone()).publisher(trap.endpoint.clone());
     let mut stage = Stage::of(vec![neighbour], options);
     stage.beats = vec![true];
@@ -85,8 +85,13 @@ fn heard() -> (Stage, Trap, TcpStream) {
 /// bytes and allocates no memory for them.
 #[test]
 fn a_frame_that_claims_more_than_twice_the_limit_ends_its_publisher_at_once() {
-    for claimed in [2 * LIMIT as u64 + 1, 1 << 32, i64::MAX as u64, u64::MAX] {
-        let (mut stage, _trap, mut stream) = heard();
+    // A subscriber that may agree on numbering must also take a full envelope, which has 32 KiB.
+    let default =
+        [(32 << 10) + 1, 1 << 32, i64::MAX as u64, u64::MAX].map(|it| (Subscriber::new(ticks()), it));
+    for (subscriber, claimed) in
+        default.into_iter().chain([(Subscriber::new(ticks()).classic(), 2 * LIMIT as u64 + 1)])
+    {
+        let (mut stage, _trap, mut stream) = heard(subscriber);
         stream.write_all(&record(&[b"before"])).unwrap();
         stream.write_all(&large(0, claimed)).unwrap();
         stage.until("lost", |stage| !stage.lost().is_empty());
@@ -100,7 +105,7 @@ fn a_frame_that_claims_more_than_twice_the_limit_ends_its_publisher_at_once() {
 /// The bytes of an unfinished record do not extend the deadline.
 #[test]
 fn a_record_that_is_never_finished_is_no_sign_of_life() {
-    let (mut stage, _trap, mut stream) = heard();
+    let (mut stage, _trap, mut stream) = heard(Subscriber::new(ticks()));
     let last = stage.elapsed();
     for second in 1..=14 {
         // The record's second part claims 100 bytes, and one byte arrives each second.

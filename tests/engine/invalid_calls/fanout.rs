@@ -4,10 +4,10 @@ use std::fmt::Debug;
 
 use wakeful::{
     BindEndpoint, ChannelName, Endpoint, Engine, FILTER_BYTES_MAX, Generation, IoError, MESSAGE_BYTES_MIN,
-    NameError, Publisher, PublisherDescriptor, RegisterError, SendError, Subscriber, TopologyName,
+    NameError, Publisher, PublisherDescriptor, RegisterError, SendError, Subscriber, TopologyName, Transport,
 };
 use wakeful_testkit::fanout::{TOPIC, publisher_node, ticks};
-use wakeful_testkit::{Node, any, generation, rid};
+use wakeful_testkit::{Node, any, generation, rid, transport};
 
 use super::{endpoint, state};
 
@@ -119,10 +119,50 @@ fn a_record_size_limit_of_1_to_4095_bytes_is_refused() {
         refused(&mut node, RegisterError::MessageLimit { bytes }, |engine| {
             engine.subscribe(Subscriber::new(ticks()).filters_later().message_bytes_max(bytes))
         });
+        refused(&mut node, RegisterError::MessageLimit { bytes }, |engine| {
+            engine.bind_publisher(Publisher::new(ticks(), any()).message_bytes_max(bytes))
+        });
     }
     node.engine
         .subscribe(Subscriber::new(ticks()).filters_later().message_bytes_max(MESSAGE_BYTES_MIN))
         .unwrap();
+}
+
+#[test]
+fn a_subscriber_without_a_filter_is_refused_with_the_names_of_both_remedies() {
+    let mut node = Node::new();
+    let subscriber = || Subscriber::new(ticks()).publisher(endpoint(9));
+    let words = ["ticks", "`filter(b\"\")`", "`filters_later()`"];
+    let error = super::refused(&mut node, &words, |engine| engine.subscribe(subscriber()));
+    assert!(matches!(error, RegisterError::NoFilter { channel, .. } if channel == ticks()));
+    node.engine.subscribe(subscriber().filters_later()).unwrap();
+}
+
+#[test]
+fn the_direct_transport_refuses_a_queue_in_records_with_the_name_of_the_replacement() {
+    transport::pin(Transport::Direct);
+    let (mut node, words) = (Node::new(), ["`queue_bytes_max` instead of `queue_records_max`"]);
+    let (publisher, subscriber) = (Publisher::new(ticks(), any()), Subscriber::new(ticks()).filter(b""));
+    let errors = [
+        super::refused(&mut node, &words, |engine| engine.bind_publisher(publisher.queue_records_max(1_000))),
+        super::refused(&mut node, &words, |engine| engine.subscribe(subscriber.queue_records_max(1_000))),
+    ];
+    assert_eq!(errors, [const { RegisterError::QueueRecordsNeedsLibzmq }; 2]);
+}
+
+#[test]
+fn libzmq_refuses_a_queue_in_bytes_without_a_limit_on_a_record() {
+    transport::only_libzmq("its queues count records");
+    let (mut node, words) = (Node::new(), ["`queue_bytes_max` needs `message_bytes_max`"]);
+    let publisher = || Publisher::new(ticks(), any()).queue_bytes_max(1 << 20);
+    let subscriber = || Subscriber::new(ticks()).filter(b"").queue_bytes_max(1 << 20);
+    let errors = [
+        super::refused(&mut node, &words, |engine| engine.bind_publisher(publisher())),
+        super::refused(&mut node, &words, |engine| engine.subscribe(subscriber())),
+    ];
+    assert_eq!(errors, [const { RegisterError::QueueBytesNeedsMessageBytes }; 2]);
+    node.engine.bind_publisher(publisher().message_bytes_max(MESSAGE_BYTES_MIN)).unwrap();
+    node.engine.subscribe(subscriber().message_bytes_max(MESSAGE_BYTES_MIN)).unwrap();
 }
 
 /// A filter of 16 KiB overflowed a stack of 2 MiB inside libzmq.

@@ -1,6 +1,6 @@
 //! A subscriber learns when it has the present state.
 
-use wakeful::{OwnedEvent, RegisterError, Transport};
+use wakeful::{OwnedEvent, Publisher, RegisterError, Transport};
 use wakeful_testkit::fanout::WithQueue;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Node, channel, claim, context, ms, pass_all, s, settle, until};
@@ -13,7 +13,14 @@ use super::{
 
 #[test]
 fn the_event_follows_the_retained_records_of_a_connect_and_of_each_added_filter() {
-    for end in [subscriber(true), subscriber(true).keep_latest()] {
+    // After a reconnect, only a subscriber with `numbered()` is spared the retained records that it has.
+    let repeated: &[_] =
+        if wakeful_testkit::transport::is_all_direct() { &["t1=a", "t2=b", "u=c"] } else { &[] };
+    for (end, repeated) in [
+        (subscriber(true), repeated),
+        (subscriber(true).keep_latest(), repeated),
+        (subscriber(true).numbered(), &[]),
+    ] {
         let (mut source, at) = retaining(publisher(true), 1 << 20);
         publish_together(&mut source, [("t1", "a"), ("t2", "b"), ("u", "c"), ("v", "d")]);
         let mut sink = subscribe(end.report_caught_up(), &at);
@@ -29,7 +36,11 @@ fn the_event_follows_the_retained_records_of_a_connect_and_of_each_added_filter(
         story(&mut sink);
         publish(&mut source, "x", "e");
         sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
-        expect(&mut source, &mut sink, &["ready", "x=e", "caught up u", "caught up x", "caught up"]);
+        expect(
+            &mut source,
+            &mut sink,
+            &[&["ready"], repeated, &["x=e", "caught up u", "caught up x", "caught up"]].concat(),
+        );
     }
 }
 
@@ -181,8 +192,8 @@ fn a_second_connection_takes_over_the_waiting_records_of_the_first() {
 }
 
 /// Returns a publisher, a subscriber with two connections to it, and the frozen path of the first, which holds a record.
-fn with_a_delayed_record() -> (Node, Node, Proxy) {
-    let (mut source, at) = direct(publisher(true));
+fn with_a_delayed_record(publisher: Publisher) -> (Node, Node, Proxy) {
+    let (mut source, at) = direct(publisher);
     let first = Proxy::to(&at);
     let mut sink = subscribe(subscriber(true), &first.endpoint);
     expect(&mut source, &mut sink, &["ready"]);
@@ -198,7 +209,7 @@ fn with_a_delayed_record() -> (Node, Node, Proxy) {
 
 #[test]
 fn a_drain_is_incomplete_if_no_counts_have_shown_what_a_standby_ignored_before_it_took_over() {
-    let (mut source, mut sink, first) = with_a_delayed_record();
+    let (mut source, mut sink, first) = with_a_delayed_record(publisher(true).numbered());
     pass_all(&mut [&mut sink, &mut source], ms(6_500), ms(250));
     publish(&mut source, "t2", "later");
     expect(&mut source, &mut sink, &["t2=later"]);
@@ -210,8 +221,22 @@ fn a_drain_is_incomplete_if_no_counts_have_shown_what_a_standby_ignored_before_i
 }
 
 #[test]
+fn an_agreed_standby_reports_what_it_ignored_when_it_takes_over() {
+    wakeful_testkit::transport::pin(Transport::Direct);
+    let (mut source, mut sink, first) = with_a_delayed_record(publisher(true));
+    pass_all(&mut [&mut sink, &mut source], ms(6_500), ms(250));
+    publish(&mut source, "t2", "later");
+    settle(&mut [&mut source, &mut sink]);
+    assert_eq!(story(&mut sink), ["t2=later", "t missed 1"]);
+    first.thaw();
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink, &mut source], s(2), ms(100));
+    assert!(sink.engine.is_drain_complete());
+}
+
+#[test]
 fn a_second_connection_whose_drain_has_ended_leaves_the_records_to_the_first() {
-    let (mut source, mut sink, first) = with_a_delayed_record();
+    let (mut source, mut sink, first) = with_a_delayed_record(publisher(true));
     sink.engine.drain(sink.now + s(40)).unwrap();
     pass_all(&mut [&mut sink, &mut source], s(12), ms(250));
     assert_eq!(story(&mut sink), [""; 0]);

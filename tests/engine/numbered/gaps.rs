@@ -73,7 +73,7 @@ fn a_gap_across_a_reconnect_shows_at_the_next_record_or_within_one_beacon_interv
         step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
         publish(&mut source, "t0", "b");
         let _ = source.pass(s(5));
-        until(&mut [&mut sink], "both gaps", |nodes| nodes[0].inbox.events.len() >= 4);
+        until(&mut [&mut sink, &mut source], "both gaps", |nodes| nodes[0].inbox.events.len() >= 4);
         let (last, others): (Vec<_>, Vec<_>) =
             story(&mut sink).into_iter().partition(|line| line.starts_with("t1"));
         assert_eq!(others, ["ready", "t0 missed 2", "t0=b"]);

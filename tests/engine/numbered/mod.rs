@@ -91,7 +91,7 @@ fn pair(publisher: impl Into<Queued<Publisher>>, subscriber: impl Into<Queued<Su
     (source, sink)
 }
 
-fn publish(source: &mut Node, topic: &str, text: &str) {
+pub(crate) fn publish(source: &mut Node, topic: &str, text: &str) {
     source.engine.publish(&channel(), topic.as_bytes(), &[text.as_bytes()]).unwrap();
 }
 
@@ -104,7 +104,7 @@ fn publish_together<'a>(source: &mut Node, records: impl IntoIterator<Item = (&'
 }
 
 /// Takes the events, as one line each.
-fn story(sink: &mut Node) -> Vec<String> {
+pub(crate) fn story(sink: &mut Node) -> Vec<String> {
     let line = |event| match event {
         OwnedEvent::PublisherReady { .. } => "ready".into(),
         OwnedEvent::PublisherLost { reason, .. } => reason.name().into(),
@@ -122,14 +122,14 @@ fn story(sink: &mut Node) -> Vec<String> {
 }
 
 #[track_caller]
-fn expect(source: &mut Node, sink: &mut Node, lines: &[&str]) {
+pub(crate) fn expect(source: &mut Node, sink: &mut Node, lines: &[&str]) {
     step_until(source, sink, &lines.join("; "), |sink| sink.inbox.events.len() >= lines.len());
     assert_eq!(story(sink), lines);
 }
 
 /// Does the same as [`expect`] without turning a publisher.
 #[track_caller]
-fn hear(sink: &mut Node, lines: &[&str]) {
+pub(crate) fn hear(sink: &mut Node, lines: &[&str]) {
     until(&mut [sink], &lines.join("; "), |nodes| nodes[0].inbox.events.len() >= lines.len());
     assert_eq!(story(sink), lines);
 }

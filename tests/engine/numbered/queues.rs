@@ -194,13 +194,14 @@ fn a_subscriber_that_takes_the_place_of_another_is_reported() {
 
 #[test]
 fn a_publisher_frees_the_buffer_of_a_large_record() {
-    let ((mut source, _), large) = (broadcast(publisher(true)), "x".repeat(8 << 20));
-    let _ = source.turn();
-    let counted = crate::heap::measure(|| {
-        publish(&mut source, "t", &large);
-        for _ in 0..6 {
-            let _ = source.pass(ms(1_000));
-        }
+    let ((mut source, mut sink), large) = (pair(publisher(true), subscriber(true)), "x".repeat(8 << 20));
+    let first = crate::heap::measure(|| publish(&mut source, "t", &large));
+    let mut kept = first.bytes_current;
+    wait_until("the record", || {
+        kept += crate::heap::measure(|| _ = source.turn()).bytes_current;
+        let _ = sink.turn();
+        !sink.inbox.events.is_empty()
     });
-    assert!(counted.bytes_max > 8 << 20 && counted.bytes_current < 256 << 10, "{counted:?}");
+    kept += crate::heap::measure(|| (0..6).for_each(|_| _ = source.pass(ms(1_000)))).bytes_current;
+    assert!(first.bytes_max > 8 << 20 && kept < 256 << 10, "{kept} of {first:?}");
 }

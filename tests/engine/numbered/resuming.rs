@@ -1,9 +1,9 @@
 //! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
 
-use wakeful::{HostState, OwnedEvent, Target};
+use wakeful::{HostState, OwnedEvent, Publisher, Target, Transport};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair};
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{channel, ms, pass_all, s, settle};
+use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, transport};
 
 use super::stream_ends::{connect, direct, drain};
 use super::{broadcast, expect, pair, publish, publisher, story, subscriber};
@@ -112,17 +112,23 @@ fn one_that_resumes_after_its_cancel_gets_its_backlog_and_then_reconnects() {
     expect(&mut source, &mut sink, &["closed", "ready", "t=again"]);
 }
 
+/// Returns a publisher and its subscriber, which has taken back a drain that has skipped one record.
+fn resumed(publisher: Publisher) -> (Node, Node) {
+    let (mut source, mut sink) = connect(direct(publisher), subscriber(true));
+    publish(&mut source, "t", "before");
+    expect(&mut source, &mut sink, &["t=before"]);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], ms(300), ms(100));
+    settle(&mut [&mut source]);
+    publish(&mut source, "t", "skipped");
+    sink.engine.resume().unwrap();
+    (source, sink)
+}
+
 #[test]
 fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipped() {
     for has_counts in [false, true] {
-        let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
-        publish(&mut source, "t", "before");
-        expect(&mut source, &mut sink, &["t=before"]);
-        sink.engine.drain(sink.now + s(40)).unwrap();
-        pass_all(&mut [&mut sink], ms(300), ms(100));
-        settle(&mut [&mut source]);
-        publish(&mut source, "t", "skipped");
-        sink.engine.resume().unwrap();
+        let (mut source, mut sink) = resumed(publisher(true).numbered());
         settle(&mut [&mut sink, &mut source]);
         if has_counts {
             source.engine.send_beacon(&channel()).unwrap();
@@ -130,4 +136,12 @@ fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipp
         let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
         assert_eq!((drained.missed, drained.is_complete), (has_counts.into(), has_counts));
     }
+}
+
+#[test]
+fn on_an_agreed_connection_a_second_drain_reports_at_once_what_the_first_has_skipped() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = resumed(publisher(true));
+    let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
+    assert_eq!((drained.missed, drained.is_complete), (1, true));
 }

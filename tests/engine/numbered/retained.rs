@@ -264,7 +264,8 @@ fn dropped_topics_arrive_even_if_a_feed_keeps_the_queue_full() {
         let _ = sink.pass(ms(0));
         collect(&mut sink, &mut state);
         overflow(nodes[0]);
-        assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 30);
+        // The bound holds 20 large records. Beyond it, each topic comes once, and so do the counts.
+        assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 20 + 21 + 1);
         state.len() == 21
     });
 }

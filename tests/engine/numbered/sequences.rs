@@ -67,10 +67,13 @@ fn a_subscriber_that_has_just_become_ready_learns_of_a_first_record_that_met_a_f
     publish(&mut source, "t-new", "first");
     source.flush();
     settle(&mut [&mut sink, &mut source]);
-    assert!(!story(&mut sink).iter().any(|line| line.starts_with("t-new")));
+    // Only an agreed connection brings the count before the next beacon.
+    let lines = ["t-new missed 1", "t-new=second"];
+    let (early, late) = lines.split_at(wakeful_testkit::transport::is_all_direct().into());
+    assert_eq!(Vec::from_iter(story(&mut sink).into_iter().filter(|line| line.starts_with("t-new"))), early);
     publish(&mut source, "t-new", "second");
     source.flush();
-    hear(&mut sink, &["t-new missed 1", "t-new=second"]);
+    hear(&mut sink, late);
 }
 
 #[test]

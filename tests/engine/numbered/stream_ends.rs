@@ -293,8 +293,10 @@ fn beside_a_live_feed_a_drain_with_a_short_deadline_is_complete() {
 
 #[test]
 fn a_full_queue_keeps_the_marker_which_tells_of_the_drops_before_it() {
-    let (mut source, mut sink) =
-        connect(direct(publisher(true).with_queue(2, 500_000)), subscriber(true).with_queue(2, 500_000));
+    let (mut source, mut sink) = connect(
+        direct(publisher(true).numbered().with_queue(2, 500_000)),
+        subscriber(true).with_queue(2, 500_000),
+    );
     publish_many(&mut source, 100, 500_000);
     let began = sink.now;
     let drained = drain(&mut sink, ms(50), ms(0), |turn| {
@@ -307,12 +309,29 @@ fn a_full_queue_keeps_the_marker_which_tells_of_the_drops_before_it() {
 }
 
 #[test]
+fn on_an_agreed_connection_the_counts_of_those_drops_come_before_the_marker() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = connect(direct(publisher(true).with_queue(2, 500_000)), subscriber(true));
+    publish_many(&mut source, 100, 500_000);
+    let drained = drain(&mut sink, ms(50), ms(0), |turn| {
+        if turn > 10 {
+            settle(&mut [&mut source]);
+        }
+    });
+    let missed = source.engine.snapshot().counters.published_dropped;
+    assert!(missed > 0);
+    assert_eq!(drained, Drained { handled: 100 - missed, missed, is_complete: true });
+}
+
+#[test]
 fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_the_marker() {
     transport::pin(Transport::Direct);
     let builder = transport::builder_on(Transport::Direct, seeded()).strict_budget(true);
     let mut source = Node::of(builder.build().unwrap());
-    let bound =
-        source.engine.bind_publisher(publisher(true).with_queue(10, 500_000).on(Transport::Direct)).unwrap();
+    let bound = source
+        .engine
+        .bind_publisher(publisher(true).numbered().with_queue(10, 500_000).on(Transport::Direct))
+        .unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     claim(at.as_str());
     let (mut source, mut sink) = connect((source, at.clone()), subscriber(true));
