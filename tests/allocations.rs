@@ -290,7 +290,11 @@ fn frozen_subscribers_of_many_topics_take_a_few_bytes_for_each_which_return_when
     });
     drop((engine, frozen));
     kept += heap::measure(|| idle(&mut nodes)).bytes_current;
-    assert!(nodes.all[0].0.snapshot().subscribers.is_empty() && kept < 256 << 10, "{kept} of {grown:?}");
+    // An idle engine keeps 1 MiB of spare buffers.
+    assert!(
+        nodes.all[0].0.snapshot().subscribers.is_empty() && kept < (1 << 20) + (64 << 10),
+        "{kept} of {grown:?}"
+    );
 }
 
 #[test]

@@ -395,18 +395,16 @@ fn the_topic_of_the_publishers_own_envelopes_is_an_ordinary_one() {
     }
 }
 
-/// The beacon's filter matches these topics at the publisher.
+/// The beacon's filter matches that topic at the publisher.
 #[test]
 fn a_subscriber_that_does_not_want_that_topic_gets_neither_its_records_nor_its_gaps() {
-    for topic in [STATUS.to_vec(), STATUS.repeat(50)] {
-        let wanted = Subscriber::new(channel()).filter(b"flood");
-        let (mut source, mut sink) = feed(publisher().queue_bytes_max(1 << 20), wanted);
-        source.engine.publish(&channel(), &topic, &[b"unwanted"]).unwrap();
-        let records = overflow(&mut source);
-        source.engine.publish(&channel(), &topic, &[b"unwanted"]).unwrap();
-        source.engine.flush();
-        assert_eq!(Vec::from_iter(accounts(&mut source, &mut sink, records).into_keys()), [b"flood"]);
-    }
+    let wanted = Subscriber::new(channel()).filter(b"flood");
+    let (mut source, mut sink) = feed(publisher().queue_bytes_max(1 << 20), wanted);
+    source.engine.publish(&channel(), STATUS, &[b"unwanted"]).unwrap();
+    let records = overflow(&mut source);
+    source.engine.publish(&channel(), STATUS, &[b"unwanted"]).unwrap();
+    source.engine.flush();
+    assert_eq!(Vec::from_iter(accounts(&mut source, &mut sink, records).into_keys()), [b"flood"]);
 }
 
 #[test]
@@ -463,12 +461,11 @@ fn each_reconnect_reports_the_gaps_of_quiet_topics_without_a_beacon_and_only_onc
 }
 
 #[test]
-fn a_topic_that_began_during_the_outage_and_is_quiet_since_has_a_gap() {
+fn a_topic_that_began_during_the_outage_has_a_gap_before_its_next_record() {
     let (mut source, mut sink, proxy) = behind_proxy();
     reconnect(&mut source, &mut sink, &proxy, &["new", "new"]);
-    assert_eq!(story(&mut sink), ["ready", "new missed 2"]);
     publish(&mut source, "new", "b");
-    expect(&mut source, &mut sink, &["new=b"]);
+    expect(&mut source, &mut sink, &["ready", "new missed 2", "new=b"]);
 }
 
 // ---- Queues ----

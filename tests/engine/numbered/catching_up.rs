@@ -199,6 +199,8 @@ fn with_a_delayed_record(publisher: Publisher) -> (Node, Node, Proxy) {
     expect(&mut source, &mut sink, &["ready"]);
     sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at]).unwrap();
     expect(&mut source, &mut sink, &["ready"]);
+    publish(&mut source, "t", "known");
+    expect(&mut source, &mut sink, &["t=known"]);
     first.freeze();
     // The proxy may still pass on what it was about to read.
     source.engine.send_beacon(&channel()).unwrap();

@@ -167,7 +167,8 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
             continue;
         };
         let shown = |number| format!("{:?}", setter(builder.clone(), number).unwrap());
-        if default == "unset" {
+        // The direct transport refuses `queue_records_max`, so its default is an empty option too.
+        if default == "unset" || setting == "queue_records_max" {
             let fills_an_option = shown(0).matches("None").count() < unchanged.matches("None").count();
             assert!(fills_an_option || shown(0) == unchanged, "{owner}: {setting} has a default");
         } else {

@@ -26,11 +26,8 @@ impl Feed {
     fn at(builder: EngineBuilder, endpoint: BindEndpoint) -> Self {
         let builder = builder.strict_budget(true);
         let [mut source, mut sink] = [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
-        let at = source
-            .engine
-            .bind_publisher(Publisher::new(channel(), endpoint).numbered().keep_latest())
-            .unwrap();
-        let subscriber = Subscriber::new(channel()).numbered().keep_latest().filter(b"");
+        let at = source.engine.bind_publisher(Publisher::new(channel(), endpoint).keep_latest()).unwrap();
+        let subscriber = Subscriber::new(channel()).keep_latest().filter(b"");
         sink.engine.subscribe(subscriber.publisher((&at).try_into().unwrap())).unwrap();
         until(&mut [&mut source, &mut sink], "the publisher", |nodes| {
             spend(ms(5));

@@ -158,10 +158,11 @@ fn a_default_ring_takes_as_much_as_the_socket_from_a_publisher_that_stops_turnin
 #[test]
 fn each_form_of_the_handshake_gives_a_subscriber_rings() {
     let secret = Secret::new("a secret that both ends know").unwrap();
-    let publisher = || Publisher::new(channel(), any_path()).numbered();
-    let subscriber = || Subscriber::new(channel()).numbered().filter(b"");
+    let publisher = || Publisher::new(channel(), any_path());
+    let subscriber = || Subscriber::new(channel()).filter(b"");
     for (publisher, subscriber) in [
         (publisher(), subscriber()),
+        (publisher().numbered(), subscriber().numbered()),
         (publisher().subscribers_max(1), subscriber()),
         (publisher().secret(secret.clone()), subscriber().secret(secret)),
     ] {
