@@ -173,7 +173,10 @@ fn publishers_and_subscribers_can_be_unregistered_and_registered_again() {
             settle(&mut [&mut publisher, &mut subscriber]);
         }
         assert_eq!(publisher.engine.publish(&ticks, b"t", &[]), Err(SendError::UnknownChannel));
-        let reason = if round % 2 == 0 { LostReason::Transport } else { LostReason::Unregistered };
+        // Only a subscriber that has agreed on numbering gets the notice of the stop.
+        let is_agreed = publisher.is_direct() && subscriber.is_direct();
+        let closed = if is_agreed { LostReason::Orderly } else { LostReason::Transport };
+        let reason = if round % 2 == 0 { closed } else { LostReason::Unregistered };
         assert_eq!(ends(&subscriber.events()), [reason]);
         nothing_is_left(&mut publisher);
         nothing_is_left(&mut subscriber);

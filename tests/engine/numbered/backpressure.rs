@@ -173,9 +173,12 @@ fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
                 nodes[0].flush();
             }
             assert!(!has_room || sent > sent_before || sent == ALARMS, "the flood has taken the room");
-            // A new reserve comes on top of a full queue, and is an eighth of its bound.
+            // A new reserve comes on top of a full queue, and is an eighth of its bound. Counts take one more message.
             let (queued, bound) = (nodes[0].engine.snapshot().subscribers[0].queued, 2 * records as usize);
-            assert!(queued <= bound + bound.div_ceil(8), "{queued} messages for {bound}");
+            assert!(
+                queued <= bound + bound.div_ceil(8) + usize::from(is_numbered),
+                "{queued} messages for {bound}"
+            );
             let _ = sink.turn();
             alarms.extend(sink.events().into_iter().filter_map(|event| match event {
                 OwnedEvent::Published { topic, parts, .. } if topic == b"t-alarm" => Some(parts[0][0]),

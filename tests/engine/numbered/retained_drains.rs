@@ -42,9 +42,9 @@ fn a_replay_over_a_slow_link_outlasts_the_cancel() {
 #[test]
 fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at_10_hz() {
     const TOPICS: u64 = 100_000;
-    // The burst overflows a queue of 1,000.
+    // The burst overflows this queue, in which the counts of all topics still leave room for a beacon.
     for is_numbered in [false, true] {
-        let source = direct(publisher(is_numbered).retain_latest(1 << 30).with_queue(1_000, 200));
+        let source = direct(publisher(is_numbered).retain_latest(1 << 30).with_queue(5_000, 200));
         let (mut source, mut sink) = connect(source, subscriber(is_numbered));
         let topics: Vec<_> = (0..TOPICS).map(|topic| format!("t{topic}")).collect();
         let text = "x".repeat(200);

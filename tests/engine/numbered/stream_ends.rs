@@ -328,10 +328,7 @@ fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_th
     transport::pin(Transport::Direct);
     let builder = transport::builder_on(Transport::Direct, seeded()).strict_budget(true);
     let mut source = Node::of(builder.build().unwrap());
-    let bound = source
-        .engine
-        .bind_publisher(publisher(true).numbered().with_queue(10, 500_000).on(Transport::Direct))
-        .unwrap();
+    let bound = source.engine.bind_publisher(publisher(true).numbered().queue_bytes_max(2 << 20)).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     claim(at.as_str());
     let (mut source, mut sink) = connect((source, at.clone()), subscriber(true));
@@ -345,6 +342,11 @@ fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_th
         publish_many(&mut source, 40, 500_000);
         settle(&mut [&mut source]);
     }
+    // Beacons and their counts may take a quarter of the queue. No count that it has taken reveals the drops behind these.
+    (0..1_000).for_each(|_| source.engine.send_beacon(&channel()).unwrap());
+    settle(&mut [&mut source]);
+    publish_many(&mut source, 40, 500_000);
+    settle(&mut [&mut source]);
     source.engine.send_beacon(&channel()).unwrap();
     source.flush();
     let drained = drain(&mut sink, ms(50), ms(0), |turn| {
@@ -355,7 +357,7 @@ fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_th
             settle(&mut [&mut source]);
         }
     });
-    assert_eq!(drained.handled + source.engine.snapshot().counters.published_dropped, 121);
+    assert_eq!(drained.handled + source.engine.snapshot().counters.published_dropped, 161);
     assert!(!drained.is_complete, "{drained:?}");
 }
 
