@@ -41,6 +41,7 @@ mod pending;
 #[cfg_attr(windows, path = "platform/windows.rs")]
 mod platform;
 mod poller;
+mod publishing;
 mod records;
 pub(crate) mod retries;
 mod rings;

@@ -26,7 +26,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error backlog frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
+        "error backlog frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport publishing steps",
     ),
     (
         "src/state",

@@ -32,7 +32,7 @@ pub(crate) fn drop_rest(core: &mut Core, index: ConnectionIx, frame: &Inbound, r
 pub(super) fn drop_late_frame(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
     if let Some(records) = count_late(core, index, orphaned_run(&core.table, index), received) {
         with_feed(core, index, |feed, cx| {
-            feed.on_dropped(cx, (received.head, received.topic_index()), records)
+            feed.on_dropped(cx, (received.head, received.topic_index()), records);
         });
     }
 }

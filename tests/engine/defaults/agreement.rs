@@ -461,11 +461,12 @@ fn each_reconnect_reports_the_gaps_of_quiet_topics_without_a_beacon_and_only_onc
 }
 
 #[test]
-fn a_topic_that_began_during_the_outage_has_a_gap_before_its_next_record() {
+fn a_topic_that_began_during_the_outage_has_a_gap_although_it_stays_quiet() {
     let (mut source, mut sink, proxy) = behind_proxy();
     reconnect(&mut source, &mut sink, &proxy, &["new", "new"]);
+    expect(&mut source, &mut sink, &["ready", "new missed 2"]);
     publish(&mut source, "new", "b");
-    expect(&mut source, &mut sink, &["ready", "new missed 2", "new=b"]);
+    expect(&mut source, &mut sink, &["new=b"]);
 }
 
 // ---- Queues ----
