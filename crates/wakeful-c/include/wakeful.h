@@ -60,7 +60,7 @@ enum wakeful_status
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,
     // The state of the host does not allow the call: it drains or has stopped, for instance.
     WAKEFUL_ERROR_STATE = 11,
-    // The other end does not take this call, or the transport has no CURVE or no TLS.
+    // The other end does not take this call, or the transport lacks a feature, such as CURVE or TLS.
     WAKEFUL_ERROR_UNSUPPORTED = 12,
     WAKEFUL_ERROR_ADDRESS_IN_USE = 13,
     // The operating system refused something else.
@@ -143,10 +143,11 @@ enum wakeful_event_kind
     WAKEFUL_EVENT_PUBLISHER_READY = 17,
     // The publisher `peer` is gone for `reason`, with `text`.
     WAKEFUL_EVENT_PUBLISHER_LOST = 18,
-    // `peer` has published `parts` under the topic `name`.
-    // On a numbered channel, `value` is its sequence number from 1 on, and `other_value` the run of its publisher.
+    // `peer` has published `parts` under the topic `name`. `value` is the record's sequence number from 1 on, and
+    // `other_value` the run of its publisher. Both are 0 for a record without a number. After a reconnect, a retained record
+    // comes again with the same two values.
     WAKEFUL_EVENT_PUBLISHED = 19,
-    // `value` numbered records of `peer` with the topic `name` never arrived.
+    // `value` records of `peer` with the topic `name` never arrived. The name is empty for records without a sequence number.
     WAKEFUL_EVENT_GAP = 20,
     // The channel `name` now has `value` subscribers.
     WAKEFUL_EVENT_SUBSCRIBERS = 21,
@@ -185,7 +186,7 @@ enum wakeful_event_kind
     // the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
     // publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is another
+    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it is classic, uses libzmq, is another
     // implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 };
@@ -241,7 +242,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
     // Server, mesh node: the host gets no request whose caller has given up.
     WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS = 8,
-    // Publisher, subscriber: records are numbered, so that a loss causes `WAKEFUL_EVENT_GAP`.
+    // Publisher, subscriber: records are numbered even where the ends cannot agree on that: on libzmq, and behind a ZeroMQ
+    // proxy. Set it at both ends. Two ends on the direct transport need no flag for `WAKEFUL_EVENT_GAP` and sequence numbers.
     WAKEFUL_FLAG_NUMBERED = 16,
     // Publisher: the host gets `WAKEFUL_EVENT_SUBSCRIBERS`.
     WAKEFUL_FLAG_REPORT_SUBSCRIBERS = 32,
@@ -260,7 +262,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
     // Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
-    // Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
+    // Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. Not with `WAKEFUL_FLAG_CLASSIC`. On libzmq, it needs
+    // `WAKEFUL_FLAG_NUMBERED`.
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
     // Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
@@ -273,8 +276,13 @@ enum wakeful_flag
     // serves. That suits a name server that gives another part of the addresses each time.
     WAKEFUL_FLAG_STICKY_NAMES = 65536,
     // Client, mesh node, subscriber: `wakeful_follow_names` dials the IPv6 addresses of a name only while none of its IPv4
-    // addresses connects. A subscriber of a classic channel would otherwise get each record twice.
+    // addresses connects. A subscriber would otherwise get each record twice from a publisher that sends no sequence numbers.
     WAKEFUL_FLAG_ONE_FAMILY = 131072,
+    // Publisher, subscriber: every connection has the format of plain PUB and SUB sockets, so lost records go unnoticed.
+    // Not with `WAKEFUL_FLAG_NUMBERED`.
+    WAKEFUL_FLAG_CLASSIC = 262144,
+    // Subscriber: it may begin without `filters`, and gets no record until `wakeful_add_filter`.
+    WAKEFUL_FLAG_FILTERS_LATER = 524288,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -522,7 +530,7 @@ typedef struct wakeful_counters {
     uint64_t requests_expired;
     // Requests that had waited too long, and that load shedding or `request_wait_max` has declined.
     uint64_t requests_shed;
-    // Records of numbered channels that never arrived.
+    // Published records that never arrived, as `WAKEFUL_EVENT_GAP` has reported them.
     uint64_t published_missed;
     // Messages, requests and replies that the host never got, because their connection ended first.
     uint64_t unhandled;
@@ -583,10 +591,7 @@ typedef struct wakeful_tls {
 typedef struct wakeful_config {
     uint32_t size;
     // The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
-    uint16_t queue_frames_max;
-    // The length of each queue between a publisher and a subscriber. If it is unset, a publisher on the direct transport
-    // has 64 MiB for each subscriber, and other queues 1,000 records. Default none; 2 to 10,000.
-    uint16_t published_records_max;
+    uint32_t queue_frames_max;
     // What one connection may bring in one turn. Default 256 KiB; 4 KiB to 16 MiB.
     uint64_t share_bytes_max;
     // How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
@@ -805,6 +810,7 @@ typedef struct wakeful_registration {
     const struct wakeful_served *serves;
     size_t serve_count;
     // Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
+    // It needs at least one, or `WAKEFUL_FLAG_FILTERS_LATER`.
     const struct wakeful_bytes *filters;
     size_t filter_count;
     // A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions. WARNING: An empty text is
@@ -832,19 +838,19 @@ typedef struct wakeful_registration {
     // Mesh node: a `wakeful_object_role`.
     uint32_t object_role;
     // * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
-    // * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
+    // * Others: the largest record. Default none; from 4 KiB.
     uint32_t message_bytes_max;
-    // Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    // It replaces the 64 MiB that a publisher on the direct transport has for each subscriber.
-    // Default `published_records_max`; 2 to 1,000,000.
+    // Publisher or subscriber on libzmq: the length of each queue. The direct transport refuses it, because its queues
+    // count bytes. Default 1,000 records; 2 to 1,000,000.
     uint32_t queue_records_max;
     // The bytes in the queue of each connection.
     //
     // * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
     //   the bound. Default 8 MiB; from 1.
-    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces the 64 MiB
-    //   that a publisher on the direct transport has for each subscriber. Any other queue counts each record as the largest,
-    //   and on a numbered channel as at least 32 KiB. Default none; from 16 KiB.
+    // * Publisher, subscriber: on the direct transport, a record counts as its size plus about 300 bytes, and a subscriber
+    //   has a queue only with `WAKEFUL_FLAG_KEEP_LATEST`. On libzmq, it needs `message_bytes_max`, and room for four such
+    //   records: each counts as the largest, and with `WAKEFUL_FLAG_NUMBERED` as at least 32 KiB.
+    //   Default 64 MiB on the direct transport, and 1 GiB with `WAKEFUL_FLAG_KEEP_LATEST`; from 16 KiB.
     // * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     uint64_t queue_bytes_max;
     // Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
@@ -905,6 +911,9 @@ typedef struct wakeful_registration {
     // Client, mesh node: the most requests that each member has from this host. A member at its limit counts as full, so a request
     // goes to another one, or meets `WAKEFUL_ERROR_WOULD_BLOCK`. Default none; 1 to 65,535.
     uint64_t requests_per_member_max;
+    // Subscriber: the channel of its publishers, if that is meant to differ from `name`, as when one engine reads a feed twice.
+    // A publisher of any other channel causes `WAKEFUL_EVENT_FAILED`.
+    wakeful_text publisher_channel;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -990,8 +999,8 @@ wakeful_status wakeful_request(struct wakeful_engine *engine,
 // Cancels a request, also one of a session. It ends with `WAKEFUL_EVENT_UNANSWERED`.
 wakeful_status wakeful_cancel(struct wakeful_engine *engine, uint64_t request);
 
-// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record. On a
-// numbered channel, a topic has at most 255 bytes.
+// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record, and gets
+// `WAKEFUL_EVENT_GAP`. With `WAKEFUL_FLAG_NUMBERED`, a topic has at most 255 bytes.
 wakeful_status wakeful_publish(struct wakeful_engine *engine,
                                const struct wakeful_target *target,
                                struct wakeful_bytes topic,
@@ -1007,8 +1016,8 @@ wakeful_status wakeful_try_publish(struct wakeful_engine *engine,
                                    const struct wakeful_bytes *parts,
                                    size_t part_count);
 
-// Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that
-// publisher. Either pointer may be null.
+// Gives the sequence number of the last record that a publisher has published on a topic, or 0, and the run of that
+// publisher. Either pointer may be null. It fails if the publisher gives the topic no numbers.
 wakeful_status wakeful_last_sequence(struct wakeful_engine *engine,
                                      wakeful_text channel,
                                      struct wakeful_bytes topic,

@@ -223,8 +223,8 @@ pub extern "C" fn wakeful_cancel(engine: Option<&wakeful_engine>, request: u64) 
     })
 }
 
-/// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record. On a
-/// numbered channel, a topic has at most 255 bytes.
+/// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record, and gets
+/// `WAKEFUL_EVENT_GAP`. With `WAKEFUL_FLAG_NUMBERED`, a topic has at most 255 bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_publish(
     engine: Option<&wakeful_engine>,
@@ -267,8 +267,8 @@ fn fanout_channel(target: Option<&wakeful_target>) -> Result<&ChannelName> {
     }
 }
 
-/// Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that
-/// publisher. Either pointer may be null.
+/// Gives the sequence number of the last record that a publisher has published on a topic, or 0, and the run of that
+/// publisher. Either pointer may be null. It fails if the publisher gives the topic no numbers.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_last_sequence(
     engine: Option<&wakeful_engine>,
@@ -279,7 +279,8 @@ pub extern "C" fn wakeful_last_sequence(
 ) -> wakeful_status {
     with_outbox(engine, |outbox| {
         let last = outbox.last_sequence(&channel.parse("channel")?, topic.read("topic")?);
-        let last = last.ok_or_else(|| invalid("channel", "it has no numbered publisher here"))?;
+        let last =
+            last.ok_or_else(|| invalid("channel", "it has no publisher here that numbers this topic"))?;
         offer(number, last.number);
         offer(run, last.run);
         Ok(())

@@ -66,7 +66,7 @@ pub struct wakeful_counters {
     pub requests_expired: u64,
     /// Requests that had waited too long, and that load shedding or `request_wait_max` has declined.
     pub requests_shed: u64,
-    /// Records of numbered channels that never arrived.
+    /// Published records that never arrived, as `WAKEFUL_EVENT_GAP` has reported them.
     pub published_missed: u64,
     /// Messages, requests and replies that the host never got, because their connection ended first.
     pub unhandled: u64,

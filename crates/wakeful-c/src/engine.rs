@@ -34,10 +34,7 @@ const IS_DEFERRED: [(u32, bool); 2] = [(WAKEFUL_FLUSH_DEFERRED, true), (WAKEFUL_
 pub struct wakeful_config {
     pub size: u32,
     /// The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
-    pub queue_frames_max: u16,
-    /// The length of each queue between a publisher and a subscriber. If it is unset, a publisher on the direct transport
-    /// has 64 MiB for each subscriber, and other queues 1,000 records. Default none; 2 to 10,000.
-    pub published_records_max: u16,
+    pub queue_frames_max: u32,
     /// What one connection may bring in one turn. Default 256 KiB; 4 KiB to 16 MiB.
     pub share_bytes_max: u64,
     /// How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
@@ -129,7 +126,10 @@ impl wakeful_config {
                 }
             )*};
         }
-        copy!(From::from: queue_frames_max, published_records_max, share_bytes_max, pause_bytes_max, seed);
+        if self.queue_frames_max != 0 {
+            builder = builder.queue_frames_max(self.queue_frames_max.try_into().unwrap_or(u16::MAX));
+        }
+        copy!(From::from: share_bytes_max, pause_bytes_max, seed);
         copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
         copy!(From::from: window_bytes_max, window_budget_bytes);
         copy!(Duration::from_nanos: share_time_max, retry_wait_max, spin_time_max, tls_time_max);

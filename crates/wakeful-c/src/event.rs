@@ -52,10 +52,11 @@ pub enum wakeful_event_kind {
     WAKEFUL_EVENT_PUBLISHER_READY = 17,
     /// The publisher `peer` is gone for `reason`, with `text`.
     WAKEFUL_EVENT_PUBLISHER_LOST = 18,
-    /// `peer` has published `parts` under the topic `name`.
-    /// On a numbered channel, `value` is its sequence number from 1 on, and `other_value` the run of its publisher.
+    /// `peer` has published `parts` under the topic `name`. `value` is the record's sequence number from 1 on, and
+    /// `other_value` the run of its publisher. Both are 0 for a record without a number. After a reconnect, a retained record
+    /// comes again with the same two values.
     WAKEFUL_EVENT_PUBLISHED = 19,
-    /// `value` numbered records of `peer` with the topic `name` never arrived.
+    /// `value` records of `peer` with the topic `name` never arrived. The name is empty for records without a sequence number.
     WAKEFUL_EVENT_GAP = 20,
     /// The channel `name` now has `value` subscribers.
     WAKEFUL_EVENT_SUBSCRIBERS = 21,
@@ -94,7 +95,7 @@ pub enum wakeful_event_kind {
     /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
     /// publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is another
+    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it is classic, uses libzmq, is another
     /// implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 }

@@ -42,8 +42,8 @@ impl Host for Foreign<'_> {
                 let event = WAKEFUL_EVENT_REQUEST.about(self.peer(peer)).name(channel.unwrap_or(""));
                 self.with_token(token, |id| self.tell_parts(outbox, event.id(id), parts));
             }
-            Event::Published { publisher, topic, parts, .. } => {
-                let (number, run) = outbox.sequence().map_or((0, 0), |it| (it.number, it.run));
+            Event::Published { publisher, topic, parts, sequence, .. } => {
+                let (number, run) = sequence.map_or((0, 0), |it| (it.number, it.run));
                 self.tell_parts(
                     outbox,
                     WAKEFUL_EVENT_PUBLISHED.about(&source(publisher)).name(topic).values(number, run),

@@ -12,7 +12,7 @@ use wakeful::{
 
 use crate::abi::{Growing, nanos, wakeful_bytes, wakeful_text};
 use crate::engine::{WAKEFUL_FLUSH_IMMEDIATE, WAKEFUL_TRANSPORT_LIBZMQ, wakeful_config};
-use crate::registration::wakeful_flag::WAKEFUL_FLAG_SERVERS_LATER;
+use crate::registration::wakeful_flag::{WAKEFUL_FLAG_FILTERS_LATER, WAKEFUL_FLAG_SERVERS_LATER};
 use crate::registration::wakeful_registration;
 use crate::role::wakeful_role::{
     self, WAKEFUL_CLIENT, WAKEFUL_PUBLISHER, WAKEFUL_SERVER, WAKEFUL_SESSION_LISTENER, WAKEFUL_SUBSCRIBER,
@@ -85,7 +85,9 @@ impl Settings for wakeful_config {
 
 impl Settings for wakeful_registration {
     fn are_taken(&self) -> bool {
-        let mut engine = config().builder().unwrap().build().unwrap();
+        // Only libzmq counts the records of a queue.
+        let transport = if self.queue_records_max == 0 { 0 } else { WAKEFUL_TRANSPORT_LIBZMQ };
+        let mut engine = wakeful_config { transport, ..config() }.builder().unwrap().build().unwrap();
         self.register(&mut engine).inspect_err(|status| assert_eq!(*status, WAKEFUL_ERROR_INVALID)).is_ok()
     }
 
@@ -110,7 +112,9 @@ fn end(role: wakeful_role) -> wakeful_registration {
         wakeful_registration { role: role as u32, name: wakeful_text::lend(c"a"), ..Growing::zeroed() };
     if role == WAKEFUL_CLIENT {
         end.flags = WAKEFUL_FLAG_SERVERS_LATER as u64;
-    } else if role != WAKEFUL_SUBSCRIBER {
+    } else if role == WAKEFUL_SUBSCRIBER {
+        end.flags = WAKEFUL_FLAG_FILTERS_LATER as u64;
+    } else {
         end.bind = wakeful_text::lend(ANY_PORT);
     }
     if role == WAKEFUL_SERVER || role == WAKEFUL_CLIENT {
@@ -181,7 +185,7 @@ fn check_sentence(field: &str, sentence: &str, make: &Make) {
 #[test]
 fn the_header_states_the_true_default_and_bounds_of_each_setting_of_an_engine() {
     let makers = settings! {
-        config() => queue_frames_max published_records_max share_bytes_max share_time_max receiving_time_max
+        config() => queue_frames_max share_bytes_max share_time_max receiving_time_max
             pause_bytes_max pause_records_max snapshot_entries_max connections_max requests_max replies_max
             window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections dscp
             shared_memory_bytes_max ring_bytes;
@@ -224,7 +228,7 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_a_registrati
         end(WAKEFUL_SESSION_LISTENER) => message_bytes_max;
         end(WAKEFUL_SERVER) => message_bytes_max queue_bytes_max request_wait_max weight window_bytes_max;
         end(WAKEFUL_CLIENT) => requests_per_member_max;
-        wakeful_registration { message_bytes_max: 4096, ..end(WAKEFUL_SUBSCRIBER) } => queue_bytes_max;
+        end(WAKEFUL_SUBSCRIBER) => queue_bytes_max;
         end(WAKEFUL_PUBLISHER) => queue_records_max filters_queued_max filters_max subscribers_max retain_latest
             require_subscribers;
         end(WAKEFUL_SESSION_LISTENER) => queue_bytes_max sessions_max frame_time_max write_time_max handshake_time_max

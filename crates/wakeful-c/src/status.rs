@@ -36,7 +36,7 @@ pub enum wakeful_status {
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,
     /// The state of the host does not allow the call: it drains or has stopped, for instance.
     WAKEFUL_ERROR_STATE = 11,
-    /// The other end does not take this call, or the transport has no CURVE or no TLS.
+    /// The other end does not take this call, or the transport lacks a feature, such as CURVE or TLS.
     WAKEFUL_ERROR_UNSUPPORTED = 12,
     WAKEFUL_ERROR_ADDRESS_IN_USE = 13,
     /// The operating system refused something else.
@@ -124,7 +124,19 @@ impl From<SendError> for wakeful_status {
 
 impl From<RegisterError> for wakeful_status {
     fn from(error: RegisterError) -> Self {
-        match error {
+        match &error {
+            // The library's texts name the methods of its builders.
+            RegisterError::NoFilter { channel, .. } => {
+                let remedies = "an empty prefix in `filters` takes all topics, and WAKEFUL_FLAG_FILTERS_LATER begins without any";
+                return WAKEFUL_ERROR_INVALID
+                    .because(format_args!("the subscriber of {channel} has no filter, and would get no record: {remedies}"));
+            }
+            RegisterError::CatchUpNeedsNumbered => {
+                return WAKEFUL_ERROR_INVALID.because(
+                    "WAKEFUL_FLAG_REPORT_CAUGHT_UP needs sequence numbers: leave out WAKEFUL_FLAG_CLASSIC, and on libzmq set \
+                     WAKEFUL_FLAG_NUMBERED",
+                );
+            }
             RegisterError::UnknownChannel { .. } | RegisterError::UnknownMesh { .. } => {
                 WAKEFUL_ERROR_NOT_REGISTERED
             }
@@ -135,6 +147,7 @@ impl From<RegisterError> for wakeful_status {
             | RegisterError::TlsNeedsDirect
             | RegisterError::RetainNeedsDirect
             | RegisterError::RequireNeedsDirect
+            | RegisterError::QueueRecordsNeedsLibzmq
             | RegisterError::FeatureMissing { .. } => WAKEFUL_ERROR_UNSUPPORTED,
             RegisterError::ShuttingDown => WAKEFUL_ERROR_STATE,
             _ => WAKEFUL_ERROR_INVALID,

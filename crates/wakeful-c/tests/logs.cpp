@@ -10,6 +10,7 @@
 // Writes one line of the level `WAKEFUL_LOG_INFO`.
 static void register_one(wakeful_engine* engine, decltype(wakeful_register)* call = wakeful_register) {
     auto end = registration(WAKEFUL_SUBSCRIBER, "ticks");
+    end.flags = WAKEFUL_FLAG_FILTERS_LATER;
     OK(call(engine, &end, nullptr, nullptr));
 }
 
@@ -42,7 +43,9 @@ TEST(lines_come_up_to_their_level_and_only_to_the_latest_handler) {
 TEST(a_name_cannot_end_a_line_or_command_a_terminal) {
     std::string lines;
     set_logger(WAKEFUL_LOG_INFO, [&](auto, auto, std::string_view text) { lines.append(text); });
-    Engine().add(registration(WAKEFUL_SUBSCRIBER, "é\n\x1b[2J\u009b"));
+    auto end = registration(WAKEFUL_SUBSCRIBER, "é\n\x1b[2J\u009b");
+    end.flags = WAKEFUL_FLAG_FILTERS_LATER;
+    Engine().add(end);
     set_logger(WAKEFUL_LOG_OFF);
     assert(lines.find("é\\n\\u{1b}[2J\\u{9b}") != std::string::npos);
 }

@@ -61,9 +61,39 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
     FAILS(add([](auto& end) { end.requests_per_member_max = 1; }), INVALID, "per_member_max: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_STICKY_NAMES; }), INVALID, "STICKY_NAMES: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_ONE_FAMILY; }), INVALID, "ONE_FAMILY: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_CLASSIC; }), INVALID, "CLASSIC: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_FILTERS_LATER; }), INVALID, "FILTERS_LATER: this role");
+    FAILS(add([](auto& end) { end.publisher_channel = "a"; }), INVALID, "publisher_channel: this role");
     FAILS(add([](auto& end) { end.filters_max = 1; }), INVALID, "filters_max: this role");
     OK(add([](auto&) {}));
     FAILS(add([](auto&) {}), INVALID, "already has a server");
+}
+
+TEST(a_refused_feed_names_its_remedy_in_the_words_of_c) {
+    Engine direct, foreign(libzmq());
+    const wakeful_bytes all_topics = bytes("");
+    const auto add = [&](Engine& engine, wakeful_role role, void (*change)(wakeful_registration&)) {
+        auto end = registration(role, "ticks");
+        if (role == WAKEFUL_PUBLISHER) end.bind = any_port;
+        if (role == WAKEFUL_SUBSCRIBER) end.filters = &all_topics, end.filter_count = 1;
+        change(end);
+        return wakeful_register(engine.get(), &end, nullptr, nullptr);
+    };
+    FAILS(add(direct, WAKEFUL_SUBSCRIBER, [](auto& end) { end.filter_count = 0; }), INVALID,
+          "an empty prefix in `filters` takes all topics, and WAKEFUL_FLAG_FILTERS_LATER");
+    FAILS(add(direct, WAKEFUL_SUBSCRIBER, [](auto& end) { end.publisher_channel = ""; }), INVALID,
+          "publisher_channel: ");
+    FAILS(add(foreign, WAKEFUL_SUBSCRIBER, [](auto& end) { end.flags = WAKEFUL_FLAG_REPORT_CAUGHT_UP; }), INVALID,
+          "on libzmq set WAKEFUL_FLAG_NUMBERED");
+    for (const wakeful_role role : {WAKEFUL_PUBLISHER, WAKEFUL_SUBSCRIBER}) {
+        FAILS(add(direct, role, [](auto& end) { end.flags = WAKEFUL_FLAG_CLASSIC | WAKEFUL_FLAG_NUMBERED; }), INVALID,
+              "excludes");
+        FAILS(add(direct, role, [](auto& end) { end.queue_records_max = 100; }), UNSUPPORTED, "set `queue_bytes_max`");
+        FAILS(add(foreign, role, [](auto& end) { end.queue_bytes_max = 1 << 20; }), INVALID,
+              "needs `message_bytes_max`");
+        OK(add(direct, role, [](auto& end) { end.queue_bytes_max = 1 << 20; }));
+        OK(add(foreign, role, [](auto& end) { end.queue_bytes_max = 1 << 20, end.message_bytes_max = 4096; }));
+    }
 }
 
 TEST(each_setting_of_a_session_reaches_the_engine_under_its_name) {

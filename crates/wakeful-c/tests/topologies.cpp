@@ -156,21 +156,18 @@ TEST(mesh_nodes_are_called_by_rid_by_key_and_by_channel) {
     FAILS(p.near.send(keyed, "x"), NOT_REGISTERED, "");
 }
 
-TEST(a_numbered_subscriber_learns_how_many_records_it_has_missed) {
+TEST(with_nothing_set_the_records_and_the_gaps_of_a_subscriber_add_up) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     const wakeful_bytes filter = bytes("EUR");
-    publisher.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_SUBSCRIBERS, subscriber.flags = WAKEFUL_FLAG_NUMBERED;
-    publisher.queue_records_max = subscriber.queue_records_max = 16;
     subscriber.filters = &filter, subscriber.filter_count = 1;
     Pair p(publisher, subscriber);
-    assert(p.next(p.far, WAKEFUL_EVENT_SUBSCRIBERS).value == 1);
     assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY).endpoint == p.bound.endpoint);
     OK(wakeful_add_filter(p.near.get(), "orders", bytes("USD")));
     OK(wakeful_remove_filter(p.near.get(), "orders", bytes("USD")));
     OK(p.far.publish(p.orders, "USD", "0.9"));
     OK(p.far.publish(p.orders, "EUR", "1.1"));
     const Seen first = p.next(p.near, WAKEFUL_EVENT_PUBLISHED);
-    assert(first.name == "EUR" && first.payload == "1.1");
+    assert(first.name == "EUR" && first.payload == "1.1" && first.value == 1);
 
     const std::string record(100'000, 'x');
     for (int sent = 0; sent < 1000; sent++) OK(p.far.publish(p.orders, "EUR", record));
@@ -183,6 +180,63 @@ TEST(a_numbered_subscriber_learns_how_many_records_it_has_missed) {
     assert(p.next(p.near, WAKEFUL_EVENT_GAP).name == "EUR");
     p.near.remove(WAKEFUL_SUBSCRIBER, "orders");
     assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_LOST).reason == "unregistered");
+}
+
+static wakeful_registration feed_end(wakeful_role role, uint64_t flags = 0, const char* channel = "orders") {
+    static const wakeful_bytes all_topics = bytes("");
+    auto end = registration(role, channel);
+    if (role == WAKEFUL_SUBSCRIBER) end.filters = &all_topics, end.filter_count = 1;
+    end.flags = flags;
+    return end;
+}
+
+TEST(a_classic_end_turns_the_numbers_off) {
+    for (const bool is_at_publisher : {true, false}) {
+        const uint64_t classic = WAKEFUL_FLAG_CLASSIC;
+        Pair p(feed_end(WAKEFUL_PUBLISHER, WAKEFUL_FLAG_REPORT_SUBSCRIBERS | (is_at_publisher ? classic : 0)),
+               feed_end(WAKEFUL_SUBSCRIBER, is_at_publisher ? 0 : classic));
+        assert(p.next(p.far, WAKEFUL_EVENT_SUBSCRIBERS).value == 1);
+        OK(p.far.publish(p.orders, "EUR", "1.1"));
+        const Seen record = p.next(p.near, WAKEFUL_EVENT_PUBLISHED);
+        assert(record.payload == "1.1" && record.value == 0 && record.other_value == 0);
+        if (is_at_publisher)
+            FAILS(wakeful_last_sequence(p.far.get(), "orders", {}, nullptr, nullptr), INVALID, "numbers");
+    }
+}
+
+TEST(a_subscriber_on_libzmq_must_be_numbered_like_its_publisher) {
+    const auto numbered = feed_end(WAKEFUL_PUBLISHER, WAKEFUL_FLAG_NUMBERED);
+    Pair unlike(numbered, feed_end(WAKEFUL_SUBSCRIBER), remote(nullptr), defaults(), libzmq());
+    unlike.until([&] { return unlike.far.reach("orders", "EUR").subscribers == 1; });
+    OK(unlike.far.publish(unlike.orders, "EUR", "1.1"));
+    const Seen failed = unlike.next(unlike.near, WAKEFUL_EVENT_FAILED);
+    assert(failed.reason == "numbered" && failed.text.find("set `numbered`") != std::string::npos);
+    for (const Seen& seen : unlike.near.seen) assert(seen.kind != WAKEFUL_EVENT_PUBLISHED);
+
+    Pair p(numbered, feed_end(WAKEFUL_SUBSCRIBER, WAKEFUL_FLAG_NUMBERED), remote(nullptr), defaults(), libzmq());
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+    OK(p.far.publish(p.orders, "EUR", "1.1"));
+    assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == 1);
+}
+
+TEST(a_subscriber_reads_another_channel_only_if_it_names_that) {
+    auto copy = feed_end(WAKEFUL_SUBSCRIBER, 0, "copy");
+    Pair mistaken(feed_end(WAKEFUL_PUBLISHER), copy);
+    assert(mistaken.next(mistaken.near, WAKEFUL_EVENT_FAILED).text.find("`publisher_channel`") != std::string::npos);
+
+    copy.publisher_channel = "orders";
+    Pair p(feed_end(WAKEFUL_PUBLISHER), copy);
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+    OK(p.far.publish(p.orders, "EUR", "1.1"));
+    assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).topology == "copy");
+}
+
+TEST(a_publisher_limits_its_records_without_a_bound_on_its_queues) {
+    auto publisher = feed_end(WAKEFUL_PUBLISHER);
+    publisher.message_bytes_max = 4096;
+    Pair p(publisher, feed_end(WAKEFUL_SUBSCRIBER));
+    OK(p.far.publish(p.orders, "EUR", std::string(4093, 'x')));
+    FAILS(p.far.publish(p.orders, "EUR", std::string(4094, 'x')), TOO_LARGE, "4096");
 }
 
 TEST(a_session_carries_requests_pushes_and_a_closing_notice) {
@@ -488,7 +542,7 @@ TEST(a_sticky_follower_of_one_family_finds_its_server) {
 TEST(a_follower_of_one_family_finds_its_publisher) {
     Pair p;
     auto publisher = registration(WAKEFUL_PUBLISHER, "ticks"), subscriber = registration(WAKEFUL_SUBSCRIBER, "ticks");
-    publisher.flags = WAKEFUL_FLAG_NUMBERED, subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_ONE_FAMILY;
+    subscriber.flags = WAKEFUL_FLAG_FILTERS_LATER | WAKEFUL_FLAG_ONE_FAMILY;
     publisher.bind = any_port;
     const std::string bound = p.far.add(publisher).endpoint;
     p.near.add(subscriber);
@@ -502,7 +556,7 @@ TEST(a_follower_of_one_family_finds_its_publisher) {
 TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     const wakeful_bytes filter = bytes("EUR");
-    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_KEEP_LATEST;
+    publisher.flags = subscriber.flags = WAKEFUL_FLAG_KEEP_LATEST;
     subscriber.filters = &filter, subscriber.filter_count = 1;
     Pair p(publisher, subscriber);
     p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
@@ -519,7 +573,6 @@ TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     const wakeful_bytes filter = bytes("");
     publisher.retain_latest = 4096;
-    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.filters = &filter, subscriber.filter_count = 1;
     Pair p(publisher, subscriber);
     for (const char* topic : {"CHF", "EUR", "EUR"}) OK(p.far.publish(p.orders, topic, "1.1"));
@@ -533,9 +586,8 @@ TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
 
 TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    publisher.queue_records_max = subscriber.queue_records_max = 2;
-    publisher.flags = WAKEFUL_FLAG_NUMBERED;
-    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP;
+    publisher.queue_bytes_max = 2 << 20;
+    subscriber.flags = WAKEFUL_FLAG_FILTERS_LATER | WAKEFUL_FLAG_REPORT_CAUGHT_UP;
     Pair p(publisher, subscriber);
     assert(p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP).value == 0);
     OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
@@ -553,8 +605,7 @@ TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop)
 TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     publisher.require_subscribers = 1;
-    publisher.flags = WAKEFUL_FLAG_NUMBERED;
-    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
+    subscriber.flags = WAKEFUL_FLAG_FILTERS_LATER | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
     Pair p(publisher, subscriber);
     uint64_t run = 0;
     p.far.last_sequence("orders", "EUR", &run);
@@ -580,8 +631,7 @@ TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
 
 TEST(a_subscriber_drains_by_itself_and_its_host_goes_on_publishing) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    publisher.flags = WAKEFUL_FLAG_NUMBERED;
-    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
+    subscriber.flags = WAKEFUL_FLAG_FILTERS_LATER | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
     Pair p(publisher, subscriber);
     p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
     OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
@@ -600,7 +650,7 @@ TEST(a_subscriber_drains_by_itself_and_its_host_goes_on_publishing) {
 
 TEST(a_publisher_listens_at_further_endpoints) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    subscriber.flags = WAKEFUL_FLAG_FILTERS_LATER;
     const std::string path = "ipc://@wakeful-further-" + std::to_string(getpid());
     const char* further[] = {path.c_str(), nullptr};
     publisher.bind = any_port;

@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_ONE_FAMILY as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_FILTERS_LATER as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -113,7 +113,6 @@ impl wakeful_registration {
         let [publisher, subscriber] = [WAKEFUL_PUBLISHER, WAKEFUL_SUBSCRIBER].map(|it| it == role);
         let [listener, dialler] = [WAKEFUL_SESSION_LISTENER, WAKEFUL_SESSION_DIALLER].map(|it| it == role);
         let (answers, fanout, session) = (server || node, publisher || subscriber, listener || dialler);
-        let has_limit = !publisher || self.queue_bytes_max != 0;
         let fields = [
             ("rid", self.rid.is_given(), answers || client),
             ("remotes", self.remote_count != 0, client || node || subscriber || dialler),
@@ -124,6 +123,7 @@ impl wakeful_registration {
             ("advertised_completion", self.advertised_completion.is_given(), node),
             ("serves", self.serve_count != 0, node),
             ("filters", self.filter_count != 0, subscriber),
+            ("publisher_channel", self.publisher_channel.is_given(), subscriber),
             ("secret", self.shared_secret()?.is_some(), !session),
             ("public_key", self.keys()?.is_some(), !session),
             ("allowed", self.allowed_keys()?.is_some(), answers || publisher),
@@ -132,7 +132,6 @@ impl wakeful_registration {
             ("request_wait_max", self.request_wait_max != 0, answers),
             ("weight", self.weight != 0, server),
             ("object_role", self.object_role != 0, node),
-            ("message_bytes_max", self.message_bytes_max != 0, has_limit),
             ("queue_records_max", self.queue_records_max != 0, fanout),
             ("window_bytes_max", self.window_bytes_max != 0, answers || client),
             ("requests_per_member_max", self.requests_per_member_max != 0, client || node),
@@ -173,6 +172,8 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_REPORT_CAUGHT_UP", self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), subscriber),
             ("WAKEFUL_FLAG_STICKY_NAMES", self.has(WAKEFUL_FLAG_STICKY_NAMES), client || node || subscriber),
             ("WAKEFUL_FLAG_ONE_FAMILY", self.has(WAKEFUL_FLAG_ONE_FAMILY), client || node || subscriber),
+            ("WAKEFUL_FLAG_CLASSIC", self.has(WAKEFUL_FLAG_CLASSIC), fanout),
+            ("WAKEFUL_FLAG_FILTERS_LATER", self.has(WAKEFUL_FLAG_FILTERS_LATER), subscriber),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -201,6 +202,13 @@ impl wakeful_registration {
             }
             (is_on, is_off) => Ok((is_on || is_off).then_some(is_on)),
         }
+    }
+
+    fn is_classic(&self) -> Result<bool> {
+        if self.has(WAKEFUL_FLAG_CLASSIC) && self.has(WAKEFUL_FLAG_NUMBERED) {
+            return Err(invalid("flags", "WAKEFUL_FLAG_CLASSIC excludes WAKEFUL_FLAG_NUMBERED"));
+        }
+        Ok(self.has(WAKEFUL_FLAG_CLASSIC))
     }
 
     fn keys(&self) -> Result<Option<KeyPair>> {
@@ -334,13 +342,13 @@ impl wakeful_registration {
             .with(given(self.filters_max), Publisher::filters_max)
             .with(given(u32::try_from(self.subscribers_max).unwrap_or(u32::MAX)), Publisher::subscribers_max)
             .with(given(self.queue_records_max), Publisher::queue_records_max)
-            .with(given(self.queue_bytes_max), |end, bytes| {
-                end.queue_bytes_max(bytes, self.message_bytes_max)
-            })
+            .with(given(self.queue_bytes_max), Publisher::queue_bytes_max)
+            .with(given(self.message_bytes_max), Publisher::message_bytes_max)
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Publisher::keep_latest)
             .require_subscribers(u32::try_from(self.require_subscribers).unwrap_or(u32::MAX))
             .with(given(self.retain_latest), Publisher::retain_latest)
             .when(self.has(WAKEFUL_FLAG_NUMBERED), Publisher::numbered)
+            .when(self.is_classic()?, Publisher::classic)
             .when(self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), Publisher::report_subscribers))
     }
 
@@ -351,9 +359,10 @@ impl wakeful_registration {
             .with(self.shared_secret()?, Subscriber::secret)
             .with(given(self.message_bytes_max), Subscriber::message_bytes_max)
             .with(given(self.queue_records_max), Subscriber::queue_records_max)
-            .with(given(self.queue_bytes_max), |end, bytes| {
-                end.queue_bytes_max(bytes, self.message_bytes_max)
-            })
+            .with(given(self.queue_bytes_max), Subscriber::queue_bytes_max)
+            .with(self.publisher_channel.optional("publisher_channel")?, Subscriber::publisher_channel)
+            .when(self.has(WAKEFUL_FLAG_FILTERS_LATER), Subscriber::filters_later)
+            .when(self.is_classic()?, Subscriber::classic)
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Subscriber::keep_latest)
             .when(self.has(WAKEFUL_FLAG_BACKPRESSURE), Subscriber::backpressure)
             .when(self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), Subscriber::report_caught_up)

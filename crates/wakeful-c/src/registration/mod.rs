@@ -31,7 +31,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
     /// Server, mesh node: the host gets no request whose caller has given up.
     WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS = 8,
-    /// Publisher, subscriber: records are numbered, so that a loss causes `WAKEFUL_EVENT_GAP`.
+    /// Publisher, subscriber: records are numbered even where the ends cannot agree on that: on libzmq, and behind a ZeroMQ
+    /// proxy. Set it at both ends. Two ends on the direct transport need no flag for `WAKEFUL_EVENT_GAP` and sequence numbers.
     WAKEFUL_FLAG_NUMBERED = 16,
     /// Publisher: the host gets `WAKEFUL_EVENT_SUBSCRIBERS`.
     WAKEFUL_FLAG_REPORT_SUBSCRIBERS = 32,
@@ -50,7 +51,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
     /// Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
-    /// Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
+    /// Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. Not with `WAKEFUL_FLAG_CLASSIC`. On libzmq, it needs
+    /// `WAKEFUL_FLAG_NUMBERED`.
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
     /// Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
@@ -63,8 +65,13 @@ pub enum wakeful_flag {
     /// serves. That suits a name server that gives another part of the addresses each time.
     WAKEFUL_FLAG_STICKY_NAMES = 65_536,
     /// Client, mesh node, subscriber: `wakeful_follow_names` dials the IPv6 addresses of a name only while none of its IPv4
-    /// addresses connects. A subscriber of a classic channel would otherwise get each record twice.
+    /// addresses connects. A subscriber would otherwise get each record twice from a publisher that sends no sequence numbers.
     WAKEFUL_FLAG_ONE_FAMILY = 131_072,
+    /// Publisher, subscriber: every connection has the format of plain PUB and SUB sockets, so lost records go unnoticed.
+    /// Not with `WAKEFUL_FLAG_NUMBERED`.
+    WAKEFUL_FLAG_CLASSIC = 262_144,
+    /// Subscriber: it may begin without `filters`, and gets no record until `wakeful_add_filter`.
+    WAKEFUL_FLAG_FILTERS_LATER = 524_288,
 }
 
 impl wakeful_flag {
@@ -97,6 +104,7 @@ pub struct wakeful_registration {
     pub serves: *const wakeful_served,
     pub serve_count: usize,
     /// Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
+    /// It needs at least one, or `WAKEFUL_FLAG_FILTERS_LATER`.
     pub filters: *const wakeful_bytes,
     pub filter_count: usize,
     /// A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions. WARNING: An empty text is
@@ -124,19 +132,19 @@ pub struct wakeful_registration {
     /// Mesh node: a `wakeful_object_role`.
     pub object_role: u32,
     /// * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
-    /// * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
+    /// * Others: the largest record. Default none; from 4 KiB.
     pub message_bytes_max: u32,
-    /// Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    /// It replaces the 64 MiB that a publisher on the direct transport has for each subscriber.
-    /// Default `published_records_max`; 2 to 1,000,000.
+    /// Publisher or subscriber on libzmq: the length of each queue. The direct transport refuses it, because its queues
+    /// count bytes. Default 1,000 records; 2 to 1,000,000.
     pub queue_records_max: u32,
     /// The bytes in the queue of each connection.
     ///
     /// * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
     ///   the bound. Default 8 MiB; from 1.
-    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces the 64 MiB
-    ///   that a publisher on the direct transport has for each subscriber. Any other queue counts each record as the largest,
-    ///   and on a numbered channel as at least 32 KiB. Default none; from 16 KiB.
+    /// * Publisher, subscriber: on the direct transport, a record counts as its size plus about 300 bytes, and a subscriber
+    ///   has a queue only with `WAKEFUL_FLAG_KEEP_LATEST`. On libzmq, it needs `message_bytes_max`, and room for four such
+    ///   records: each counts as the largest, and with `WAKEFUL_FLAG_NUMBERED` as at least 32 KiB.
+    ///   Default 64 MiB on the direct transport, and 1 GiB with `WAKEFUL_FLAG_KEEP_LATEST`; from 16 KiB.
     /// * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     pub queue_bytes_max: u64,
     /// Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
@@ -197,6 +205,9 @@ pub struct wakeful_registration {
     /// Client, mesh node: the most requests that each member has from this host. A member at its limit counts as full, so a request
     /// goes to another one, or meets `WAKEFUL_ERROR_WOULD_BLOCK`. Default none; 1 to 65,535.
     pub requests_per_member_max: u64,
+    /// Subscriber: the channel of its publishers, if that is meant to differ from `name`, as when one engine reads a feed twice.
+    /// A publisher of any other channel causes `WAKEFUL_EVENT_FAILED`.
+    pub publisher_channel: wakeful_text,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
