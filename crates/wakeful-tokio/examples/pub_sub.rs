@@ -59,13 +59,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let prices = ChannelName::new("prices")?;
 
-    // Only the direct transport can wait for room. Both ends are numbered, so any loss shows as a `Gap`.
     let mut feed = EngineBuilder::new().build()?;
     let publisher = Publisher::new(prices.clone(), "tcp://127.0.0.1:0".parse()?);
-    let bound = feed.bind_publisher(publisher.numbered().report_subscribers())?;
+    let bound = feed.bind_publisher(publisher.report_subscribers())?;
 
     let mut reader = EngineBuilder::new().build()?;
-    let subscriber = Subscriber::new(prices.clone()).numbered().filter(b"EUR");
+    let subscriber = Subscriber::new(prices.clone()).filter(b"EUR");
     reader.subscribe(subscriber.publisher(Endpoint::try_from(&bound)?))?;
 
     tokio::try_join!(

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use wakeful::{Outbox, OwnedEvent, PublisherInfo, Registration};
+use wakeful::{Outbox, OwnedEvent, PublisherInfo, Registration, TOPIC_BYTES_MAX};
 
 use crate::pauses::Place;
 use crate::queue::{Bounds, Entry, Queue};
@@ -23,7 +23,7 @@ impl<T> Queue<T> {
         self.topics.0.hasher().hash_one((publisher.endpoint().as_str(), topic))
     }
 
-    /// Numbered records are keyed by their run. So no record overtakes an older one that has come on another connection.
+    /// Records with a number are keyed by their run. So no record overtakes an older one that has come on another connection.
     fn key_of_record(&self, record: &Published) -> u64 {
         match record.sequence {
             Some(sequence) => self.topics.0.hasher().hash_one((sequence.run, record.topic())),
@@ -71,6 +71,12 @@ impl Dispatcher {
                 |old: &mut Published| old.topic() == record.topic() && old.publisher == record.publisher;
             let number = queue.topics.0.get(&key).copied();
             if let Some(number) = number.filter(|number| queue.get_mut(*number).is_some_and(is_alike)) {
+                // A retained record can come again, and then nothing is skipped.
+                let is_repeat =
+                    |old: &mut Published| old.sequence.is_some() && old.sequence == record.sequence;
+                if queue.get_mut(number).is_some_and(is_repeat) {
+                    return;
+                }
                 queue.replace(number, Entry::new(record, bytes));
                 let bounds = Bounds { records: usize::MAX, bytes: bounds.bytes.saturating_add(bytes) };
                 return self.discard_published(index, bounds, outbox);
@@ -104,8 +110,10 @@ impl Dispatcher {
         while let Some(Entry { record, skipped, .. }) =
             self.published.all[index].discard_if_full(bounds, outbox)
         {
-            if record.sequence.is_some() {
-                self.report_gap(&record.publisher, record.topic(), 1 + skipped, outbox);
+            if record.publisher.reports_gaps() {
+                // As in the engine, all records without a number share one gap, because their topics have no bound.
+                let topic = if record.sequence.is_some() { record.topic() } else { b"" };
+                self.report_gap(&record.publisher, topic, 1 + skipped, outbox);
             }
             self.release_caught_up(index, outbox);
         }
@@ -120,6 +128,8 @@ impl Dispatcher {
         count: u64,
         outbox: &mut Outbox<'_>,
     ) {
+        // The queue does not count the bytes of a gap, and the topic of a skipped record can have any length.
+        let name = if name.len() > TOPIC_BYTES_MAX { b"" } else { name };
         let events = self.events.named("", false);
         let key = events.key_of(from, name);
         match events.topics.0.get(&key).copied().and_then(|number| events.get_mut(number)) {

@@ -280,9 +280,11 @@ impl Handle {
     /// [`backpressure`](wakeful::Subscriber::backpressure), a full queue instead stops the subscriber's reading until it is
     /// half empty. It then discards only if the engine drains while no stream is open.
     ///
-    /// On a numbered channel, a `Gap` among the [events](Self::events) reports each discard. `CaughtUp` appears there only when the
-    /// records before it have left this queue, so read both streams. It is left out if its publisher is lost first. Discarded records have left
-    /// too, so your state is complete only if [`discarded`](Incoming::discarded) has not grown.
+    /// A `Gap` among the [events](Self::events) reports each discard, unless the publisher
+    /// [reports no gaps](wakeful::PublisherInfo::reports_gaps). Its topic is empty for records without a number.
+    /// `CaughtUp` appears there only when the records before it have left this queue, so read both streams. It is left out if its
+    /// publisher is lost first. Discarded records have left too, so your state is complete only if
+    /// [`discarded`](Incoming::discarded) has not grown.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
         Incoming::open(self, queue_of(channel.into()))
     }

@@ -25,7 +25,8 @@ pub struct Published {
     pub publisher: PublisherInfo,
     /// The parts after the topic. There may be none.
     pub parts: OwnedParts,
-    /// Its place in its topic, if the subscriber is [numbered](wakeful::Subscriber::numbered).
+    /// Its place in its topic, unless it [has no number](wakeful::manual::fanout#gaps). After a reconnect, a
+    /// [retained](wakeful::Publisher::retain_latest) record comes again with the same sequence.
     pub sequence: Option<Sequence>,
 }
 

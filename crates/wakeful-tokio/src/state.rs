@@ -464,10 +464,10 @@ impl Host for Dispatcher {
                     self.pause(Place::Messages(index), peer, outbox);
                 }
             }
-            Event::Published { publisher, topic, parts, .. } => {
+            Event::Published { publisher, topic, parts, sequence, .. } => {
                 self.news.records += 1;
                 let parts = OwnedParts::copy(topic, parts.iter());
-                let record = Published { publisher: publisher.clone(), parts, sequence: outbox.sequence() };
+                let record = Published { publisher: publisher.clone(), parts, sequence };
                 self.queue_published(record, outbox);
             }
             Event::CaughtUp { publisher, .. } => self.hold_caught_up(publisher, event.into(), outbox),

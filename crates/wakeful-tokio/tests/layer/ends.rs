@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    DeclineReason, Endpoint, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent, Publisher,
-    Registration, SendError, Subscriber, Transport, Unanswered, Weight,
+    DeclineReason, Endpoint, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent, Registration,
+    SendError, Transport, Unanswered, Weight,
 };
 use wakeful_tokio::{Drained, RequestError};
 
@@ -345,10 +345,9 @@ async fn feed_to_an_idle_engine(
     transport: Transport,
 ) -> (wakeful_tokio::Handle, wakeful::Engine, wakeful::ChannelName) {
     let (source, mut sink, frames) = (start(transport), engine(transport), channel("frames"));
-    let bound =
-        source.with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
+    let bound = source.with(|engine| engine.bind_publisher(publisher(transport, &frames)));
     let at = Endpoint::try_from(&bound.unwrap()).unwrap();
-    sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+    sink.subscribe(subscriber(transport, &frames).filter(b"").publisher(at)).unwrap();
     let mut inbox = Inbox::default();
     until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
     (source, sink, frames)

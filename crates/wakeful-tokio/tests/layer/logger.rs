@@ -49,11 +49,10 @@ pub fn warnings(word: &str) -> Vec<String> {
     WARNINGS.0.lock().unwrap().iter().filter(|line| line.contains(word)).cloned().collect()
 }
 
-async fn feed(from: &Handle, to: &Handle, name: &str) -> Incoming<Published> {
-    let publisher = Publisher::new(channel(name), any_port()).numbered();
+async fn feed(transport: Transport, from: &Handle, to: &Handle, name: &str) -> Incoming<Published> {
+    let publisher = publisher(transport, &channel(name));
     let at = from.with(|engine| engine.bind_publisher(publisher)).unwrap();
-    let subscriber =
-        Subscriber::new(channel(name)).numbered().filter(b"").publisher((&at).try_into().unwrap());
+    let subscriber = subscriber(transport, &channel(name)).filter(b"").publisher((&at).try_into().unwrap());
     to.with(|engine| engine.subscribe(subscriber)).unwrap();
     event(to, |event| matches!(event, OwnedEvent::PublisherReady { .. }).then_some(())).await;
     to.published(&channel(name))
@@ -63,7 +62,7 @@ async fn feed(from: &Handle, to: &Handle, name: &str) -> Incoming<Published> {
 fn is_published(
     target: &'static str,
     words: &'static str,
-    scene: impl AsyncFn(&Handle, Handle) + Send + 'static,
+    scene: impl AsyncFn(Transport, &Handle, Handle) + Send + 'static,
 ) {
     warnings("");
     let (done, ended) = mpsc::channel();
@@ -73,9 +72,9 @@ fn is_published(
             tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
                 let build = || builder(transport).build().unwrap();
                 let [host, reader, peer] = [(); 3].map(|()| wakeful_tokio::spawn(build()).unwrap());
-                let mut lines = feed(&host, &reader, "log").await;
+                let mut lines = feed(transport, &host, &reader, "log").await;
                 OUTLET.set(Some(host.clone()));
-                scene(&host, peer).await;
+                scene(transport, &host, peer).await;
                 let is_it = |line: Published| {
                     line.topic() == target.as_bytes()
                         && String::from_utf8_lossy(&line.parts[0]).contains(words)
@@ -91,8 +90,8 @@ fn is_published(
 
 #[test]
 fn a_logger_publishes_that_a_queue_overflows() {
-    is_published("wakeful_tokio::queue", "are discarded", async |host, peer| {
-        let ticks = feed(&peer, host, "flood").await.bounded(1, 1 << 10);
+    is_published("wakeful_tokio::queue", "are discarded", async |transport, host, peer| {
+        let ticks = feed(transport, &peer, host, "flood").await.bounded(1, 1 << 10);
         while ticks.discarded() == 0 {
             peer.publish(&channel("flood"), b"oil", &[b"80"]).await.unwrap();
         }
@@ -101,10 +100,11 @@ fn a_logger_publishes_that_a_queue_overflows() {
 
 #[test]
 fn a_logger_publishes_that_a_peer_is_lost() {
-    is_published("wakeful::connection", "lost", async |host, peer| {
-        // A publisher that is not numbered ends without a notice, as if it were killed.
-        let at =
-            peer.with(|engine| engine.bind_publisher(Publisher::new(channel("mortal"), any_port()))).unwrap();
+    is_published("wakeful::connection", "lost", async |_, host, peer| {
+        // A classic publisher ends without a notice, as if it were killed.
+        let at = peer
+            .with(|engine| engine.bind_publisher(Publisher::new(channel("mortal"), any_port()).classic()))
+            .unwrap();
         let subscriber = Subscriber::new(channel("mortal")).filter(b"").publisher((&at).try_into().unwrap());
         host.with(|engine| engine.subscribe(subscriber)).unwrap();
         event(host, |event| matches!(event, OwnedEvent::PublisherReady { .. }).then_some(())).await;
@@ -119,7 +119,7 @@ fn a_logger_publishes_that_a_peer_is_lost() {
 
 #[test]
 fn a_logger_publishes_the_warning_of_a_call() {
-    is_published("wakeful_tokio::causes", "found no peer", async |host, _| {
+    is_published("wakeful_tokio::causes", "found no peer", async |_, host, _| {
         host.with(|engine| engine.connect(Client::new(channel("lonely"), rid("client")).servers_later()))
             .unwrap();
         host.request(&channel("lonely"), &[b"?"], Duration::from_millis(1)).await.unwrap_err();
@@ -128,7 +128,7 @@ fn a_logger_publishes_the_warning_of_a_call() {
 
 #[test]
 fn a_logger_publishes_that_a_host_name_does_not_resolve() {
-    is_published("wakeful::names", "does not resolve", async |host, _| {
+    is_published("wakeful::names", "does not resolve", async |_, host, _| {
         host.with(|engine| engine.connect(Client::new(channel("typo"), rid("client")).servers_later()))
             .unwrap();
         let names = Names::new(["tcp://typo:1".parse().unwrap()])

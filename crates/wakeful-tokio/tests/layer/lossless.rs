@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{ChannelName, Endpoint, Publisher, Registration, SendError, Subscriber, Transport};
+use wakeful::{ChannelName, Endpoint, Registration, SendError, Subscriber, Transport};
 use wakeful_tokio::Handle;
 
 use crate::support::*;
@@ -11,18 +11,25 @@ fn orders() -> ChannelName {
     channel("orders")
 }
 
-fn producer(queue_records_max: u32) -> (Handle, Endpoint) {
+/// The bounds of a queue that holds a few large records, and of one that holds hundreds.
+const SHORT: u64 = 256 << 10;
+const ROOMY: u64 = 20 << 20;
+
+/// Returns a publisher for subscribers on `transport`.
+fn producer(transport: Transport, queue_bytes_max: u64) -> (Handle, Endpoint) {
     let builder = builder(Transport::Direct).deferred_flush(true);
     let mut engine = builder.build().unwrap();
-    let publisher = Publisher::new(orders(), any_port()).numbered().queue_records_max(queue_records_max);
+    let publisher = publisher(transport, &orders()).queue_bytes_max(queue_bytes_max);
     let bound = engine.bind_publisher(publisher.require_subscribers(1)).unwrap();
     (wakeful_tokio::spawn(engine).unwrap(), Endpoint::try_from(&bound).unwrap())
 }
 
 fn consumer(transport: Transport, at: &Endpoint) -> Handle {
-    let (handle, subscriber) = (start(transport), Subscriber::new(orders()).numbered().backpressure());
+    let (handle, subscriber) = (start(transport), subscriber(transport, &orders()).backpressure());
     handle
-        .with(|engine| engine.subscribe(subscriber.queue_records_max(2).filter(b"").publisher(at.clone())))
+        .with(|engine| {
+            engine.subscribe(with_short_queue(transport, subscriber).filter(b"").publisher(at.clone()))
+        })
         .unwrap();
     handle
 }
@@ -46,7 +53,8 @@ async fn fill_until_refused(producer: &Handle) -> u64 {
 async fn a_million_records_reach_a_reader_that_restarts_20_times() {
     const RECORDS: u32 = 1_000_000;
     const LIVES: u32 = 21;
-    let (producer, at) = producer(4);
+    // Every other reader is on libzmq.
+    let (producer, at) = producer(Transport::Libzmq, SHORT);
     // The producer may run ahead only so far, or the drains would take all records before the last restart.
     let (limit, mut limits) = tokio::sync::watch::channel(0);
     let producing = tokio::spawn(async move {
@@ -79,7 +87,7 @@ async fn a_million_records_reach_a_reader_that_restarts_20_times() {
 #[test]
 fn a_full_queue_stops_only_its_subscriber_and_discards_nothing() {
     everywhere(async |transport| {
-        let (producer, at) = producer(4);
+        let (producer, at) = producer(transport, SHORT);
         let (consumer, calls) = (consumer(transport, &at), channel("calls"));
         let mut records = consumer.published(&orders()).bounded(10, usize::MAX);
         let accepted = fill_until_refused(&producer).await;
@@ -99,7 +107,7 @@ fn a_full_queue_stops_only_its_subscriber_and_discards_nothing() {
 #[test]
 fn a_drain_without_a_stream_ends_and_accounts_for_each_record() {
     everywhere(async |transport| {
-        let (producer, at) = producer(4);
+        let (producer, at) = producer(transport, SHORT);
         let consumer = consumer(transport, &at);
         drop(consumer.published(&orders()).bounded(10, usize::MAX));
         let accepted = fill_until_refused(&producer).await;
@@ -112,8 +120,8 @@ fn a_drain_without_a_stream_ends_and_accounts_for_each_record() {
 #[test]
 fn a_middle_stage_forwards_all_that_it_has_taken_before_it_drains() {
     everywhere(async |transport| {
-        let ((source, from), (stage, at)) = (producer(100), producer(2));
-        let subscriber = Subscriber::new(orders()).numbered().backpressure().filter(b"").publisher(from);
+        let ((source, from), (stage, at)) = (producer(Transport::Direct, ROOMY), producer(transport, SHORT));
+        let subscriber = Subscriber::new(orders()).backpressure().filter(b"").publisher(from);
         stage.with(|engine| engine.subscribe(subscriber)).unwrap();
         let (sink, mut input, own) = (consumer(transport, &at), stage.published(&orders()), stage.clone());
         let forwarding = tokio::spawn(async move {
@@ -147,7 +155,7 @@ fn a_middle_stage_forwards_all_that_it_has_taken_before_it_drains() {
 
 #[tokio::test]
 async fn the_drain_of_a_subscriber_is_incomplete_while_a_record_waits_in_its_stream() {
-    let (source, at) = producer(100);
+    let (source, at) = producer(Transport::Direct, ROOMY);
     let (sink, end) = (consumer(Transport::Direct, &at), Registration::Subscriber(orders()));
     let mut records = sink.published(&orders());
     source.publish_wait(&orders(), b"t", &[b"last"], LONG).await.unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Endpoint, Engine, EngineBuilder, OwnedEvent, Peer, Rid, Server,
-    Transport,
+    BindEndpoint, ChannelName, Client, Endpoint, Engine, EngineBuilder, OwnedEvent, Peer, Publisher, Rid,
+    Server, Subscriber, Transport,
 };
 use wakeful_tokio::{Handle, Incoming, Request};
 
@@ -40,6 +40,23 @@ pub fn rid(name: &str) -> Rid {
 
 pub fn any_port() -> BindEndpoint {
     "tcp://127.0.0.1:0".parse().unwrap()
+}
+
+/// Returns a publisher whose losses are reported to a subscriber on `transport`. Only libzmq needs a setting for that.
+pub fn publisher(transport: Transport, name: &ChannelName) -> Publisher {
+    let publisher = Publisher::new(name.clone(), any_port());
+    if transport == Transport::Libzmq { publisher.numbered() } else { publisher }
+}
+
+/// Returns a subscriber for [`publisher`], without a filter.
+pub fn subscriber(transport: Transport, name: &ChannelName) -> Subscriber {
+    let subscriber = Subscriber::new(name.clone());
+    if transport == Transport::Libzmq { subscriber.numbered() } else { subscriber }
+}
+
+/// Keeps a subscriber from reading far ahead. On the direct transport, it has no queue.
+pub fn with_short_queue(transport: Transport, subscriber: Subscriber) -> Subscriber {
+    if transport == Transport::Libzmq { subscriber.queue_records_max(2) } else { subscriber }
 }
 
 pub fn builder(transport: Transport) -> EngineBuilder {

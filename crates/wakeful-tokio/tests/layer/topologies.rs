@@ -67,9 +67,8 @@ fn a_server_pushes_to_a_slow_client_without_loss() {
 fn a_slow_subscriber_keeps_the_newest_records_and_counts_the_others() {
     everywhere(async |transport| {
         let (source, sink, news) = (start(transport), start(transport), channel("news"));
-        let bound =
-            source.with(|engine| engine.bind_publisher(Publisher::new(news.clone(), any_port()).numbered()));
-        let subscriber = Subscriber::new(news.clone()).numbered().filter(b"EUR");
+        let bound = source.with(|engine| engine.bind_publisher(publisher(transport, &news)));
+        let subscriber = subscriber(transport, &news).filter(b"EUR");
         let subscriber = subscriber.publisher(Endpoint::try_from(&bound.unwrap()).unwrap());
         sink.with(|engine| engine.subscribe(subscriber)).unwrap();
         let mut records = sink.published(&news).bounded(3, usize::MAX);
@@ -114,10 +113,10 @@ fn a_handler_gets_the_events_of_sessions_and_a_task_answers_later() {
 fn the_queue_of_a_subscriber_that_keeps_the_latest_has_one_record_of_each_topic() {
     everywhere(async |transport| {
         let (handle, poses) = (start(transport), channel("poses"));
-        let publisher = Publisher::new(poses.clone(), any_port()).numbered();
+        let publisher = publisher(transport, &poses);
         let at =
             Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
-        let subscriber = Subscriber::new(poses.clone()).numbered().keep_latest().filter(b"").publisher(at);
+        let subscriber = subscriber(transport, &poses).keep_latest().filter(b"").publisher(at);
         handle.with(|engine| engine.subscribe(subscriber)).unwrap();
         event(&handle, |event| matches!(event, OwnedEvent::PublisherReady { .. }).then_some(())).await;
         let mut records = handle.published(&poses).bounded(100, usize::MAX);
@@ -139,12 +138,12 @@ fn the_queue_of_a_subscriber_that_keeps_the_latest_has_one_record_of_each_topic(
 #[tokio::test]
 async fn a_late_subscriber_that_keeps_the_latest_queues_more_topics_than_others_do() {
     let (handle, prices) = (start(Transport::Direct), channel("prices"));
-    let publisher = Publisher::new(prices.clone(), any_port()).numbered().retain_latest(16 << 20);
+    let publisher = Publisher::new(prices.clone(), any_port()).retain_latest(16 << 20);
     let at = Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
     for topic in 0..17_000_u16 {
         handle.publish(&prices, &topic.to_be_bytes(), &[]).await.unwrap();
     }
-    let subscriber = Subscriber::new(prices.clone()).numbered().keep_latest().filter(b"").publisher(at);
+    let subscriber = Subscriber::new(prices.clone()).keep_latest().filter(b"").publisher(at);
     handle.with(|engine| engine.subscribe(subscriber)).unwrap();
     let mut records = handle.published(&prices);
     until(|| records.queued() as u64 + records.discarded() == 17_000).await;
@@ -158,8 +157,8 @@ fn a_drain_is_incomplete_if_a_queue_discards_records_meanwhile() {
         let (handle, ticks) = (start(transport), channel("ticks"));
         let mut source = engine(Transport::Direct);
         let mut inbox = wakeful::Inbox::default();
-        let at = source.bind_publisher(Publisher::new(ticks.clone(), any_port()).numbered()).unwrap();
-        let subscriber = Subscriber::new(ticks.clone()).numbered().filter(b"");
+        let at = source.bind_publisher(publisher(transport, &ticks)).unwrap();
+        let subscriber = subscriber(transport, &ticks).filter(b"");
         handle.with(|engine| engine.subscribe(subscriber.publisher((&at).try_into().unwrap()))).unwrap();
         drop(handle.published(&ticks).bounded(1, usize::MAX));
         let snapshot = || handle.with(|engine| engine.snapshot());
@@ -181,11 +180,11 @@ fn a_drain_is_incomplete_if_a_queue_discards_records_meanwhile() {
 fn a_drain_is_incomplete_if_a_subscriber_has_not_taken_its_records() {
     everywhere(async |transport| {
         let (handle, frames) = (start(transport), channel("frames"));
-        let publisher = Publisher::new(frames.clone(), any_port()).numbered();
+        let publisher = publisher(transport, &frames);
         let at =
             Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
         let (mut stalled, mut inbox) = (engine(Transport::Direct), wakeful::Inbox::default());
-        stalled.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+        stalled.subscribe(subscriber(transport, &frames).filter(b"").publisher(at)).unwrap();
         until(|| stalled.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
         for _ in 0..500 {
             handle.publish(&frames, b"t", &[&LARGE]).await.unwrap();
