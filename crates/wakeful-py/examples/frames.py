@@ -53,9 +53,9 @@ def main() -> None:
     ):
         # `keep_latest` skips the frames that the viewer has no time for. `retain_latest` serves a late viewer.
         endpoint = camera.bind_publisher(
-            "frames", "tcp://127.0.0.1:0", numbered=True, keep_latest=True, retain_latest=4 << 20
+            "frames", "tcp://127.0.0.1:0", keep_latest=True, retain_latest=4 << 20
         )
-        viewer.subscribe("frames", endpoint, filters="front", numbered=True, keep_latest=True)
+        viewer.subscribe("frames", endpoint, filters="front", keep_latest=True)
         filming = threading.Thread(target=film, args=[camera])
         filming.start()
         view(viewer)

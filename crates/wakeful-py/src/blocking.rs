@@ -44,7 +44,7 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 /// `inbox_records_max`.
 ///
 /// Settings: `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
-/// `published_records_max`, `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
+/// `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
 /// `window_bytes_max`, `window_budget_bytes`, `spin_time_max`, `receiving_time_max`, `strict_budget`,
 /// `reserve_connections`, `source_address`, `dscp`, `cap_retransmission`, `shared_memory_bytes_max`, `ring_bytes`, `seed`,
 /// `share_time_max`, `share_bytes_max`, `tls_time_max`, `pause_records_max`, `pause_bytes_max`.

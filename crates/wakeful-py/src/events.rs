@@ -163,7 +163,8 @@ pub(crate) struct Published {
 }
 
 record!(Published {
-    /// On a numbered channel: the run of its publisher, and its sequence number in its topic.
+    /// The run of its publisher and its sequence number in its topic, or `None` if it has no number. After a reconnect, a
+    /// retained record comes again with the same pair.
     #[getter]
     fn sequence(&self) -> Option<(u64, u64)> {
         self.sequence.map(|it| (it.run, it.number))

@@ -24,7 +24,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
     options.take::<bool>("recommended")?;
     let is_strict: bool = options.take("strict_budget")?.unwrap_or(false);
     let mut builder = w::EngineBuilder::new().deferred_flush(!is_strict).strict_budget(is_strict);
-    apply!(options, builder: transport, queue_frames_max, published_records_max, connections_max, requests_max);
+    apply!(options, builder: transport, queue_frames_max, connections_max, requests_max);
     apply!(options, builder: replies_max, receiving_time_max, retry_wait_max, seed);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     apply!(options, builder: source_address, dscp, cap_retransmission, shared_memory_bytes_max, ring_bytes);
@@ -86,10 +86,13 @@ pub(crate) fn node(mesh: w::MeshName, options: Options<'_>) -> PyResult<w::MeshN
 
 macro_rules! apply_to_fanout {
     ($options:ident, $end:ident) => {
-        apply!($options, $end: secret, tls, queue_records_max; numbered, keep_latest);
-        if let Some((bytes, record_bytes)) = $options.take("queue_bytes_max")? {
-            $end = $end.queue_bytes_max(bytes, record_bytes);
-        }
+        apply!($options, $end: secret, tls, queue_records_max, queue_bytes_max, message_bytes_max; keep_latest);
+        $end = match ($options.take("numbered")?, $options.take("classic")?) {
+            (Some(true), Some(true)) => return Err(errors::argument("classic", "it excludes `numbered`")),
+            (Some(true), _) => $end.numbered(),
+            (_, Some(true)) => $end.classic(),
+            _ => $end,
+        };
     };
 }
 
@@ -108,12 +111,14 @@ pub(crate) fn publisher(
 }
 
 pub(crate) fn subscriber(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Subscriber> {
-    let mut end = w::Subscriber::new(channel);
-    for prefix in options.take("filters")?.unwrap_or_else(|| vec![TextOrBytes::default()]) {
+    // The default is all topics, so a subscriber lacks filters only if the program has said so.
+    let mut end = w::Subscriber::new(channel).filters_later();
+    let default = (options.take("filters_later")? != Some(true)).then(TextOrBytes::default);
+    for prefix in options.take("filters")?.unwrap_or_else(|| Vec::from_iter(default)) {
         end = end.filter(&prefix.0);
     }
     apply_to_fanout!(options, end);
-    apply!(options, end: message_bytes_max; report_caught_up, backpressure);
+    apply!(options, end: publisher_channel; report_caught_up, backpressure);
     options.finish().map(|()| end)
 }
 

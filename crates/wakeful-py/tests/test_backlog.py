@@ -268,7 +268,7 @@ def test_with_a_thread_more_than_a_window_leaves_while_the_event_loop_is_blocked
 
 def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscribers(make: Make) -> None:
     publisher, subscriber = make(), make(thread=True)
-    subscriber.subscribe("ticks", publisher.bind_publisher("ticks", ANY, numbered=True), numbered=True)
+    subscriber.subscribe("ticks", publisher.bind_publisher("ticks", ANY))
     # For the publisher, this wait is a sleep.
     until(subscriber, w.PublisherReady)
     for number in range(20):
@@ -293,8 +293,8 @@ def test_a_service_with_a_publisher_is_not_ready_while_it_starts(make: Make, ser
 
 def test_a_publisher_that_loads_its_retained_records_shows_no_empty_state(make: Make) -> None:
     publisher, subscriber = make(), make(thread=True)
-    at = publisher.bind_publisher("state", ANY, numbered=True, retain_latest=1 << 20)
-    subscriber.subscribe("state", at, numbered=True, report_caught_up=True)
+    at = publisher.bind_publisher("state", ANY, retain_latest=1 << 20)
+    subscriber.subscribe("state", at, report_caught_up=True)
     assert not subscriber.wait(0.5)
     publisher.publish("state", "t", b"loaded")
     with running(publisher):

@@ -54,7 +54,7 @@ def test_a_send_queue_holds_8_mib(make: Make, options: dict[str, Any], least: in
 
 def test_a_burst_of_50_000_records_arrives_in_full(make: Make) -> None:
     feed, reader = make(thread=True), make()
-    reader.subscribe("prices", feed.bind_publisher("prices", ANY, numbered=True), numbered=True)
+    reader.subscribe("prices", feed.bind_publisher("prices", ANY))
     until(reader, w.PublisherReady)
     for number in range(50_000):
         feed.publish("prices", str(number % 1_000), bytes(500))

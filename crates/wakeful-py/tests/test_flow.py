@@ -94,7 +94,7 @@ def test_a_single_call_leaves_without_a_turn(make: Make) -> None:
 
 def test_published_records_beyond_the_ceiling_are_counted(make: Make) -> None:
     publisher, subscriber = make(thread=True), make(thread=True, inbox_records_max=1)
-    subscriber.subscribe("prices", publisher.bind_publisher("prices", ANY, numbered=True), numbered=True)
+    subscriber.subscribe("prices", publisher.bind_publisher("prices", ANY))
     until(subscriber, w.PublisherReady)
     for _ in range(500):
         publisher.publish("prices", b"EUR", b"1")
@@ -109,7 +109,7 @@ def test_published_records_beyond_the_ceiling_are_counted(make: Make) -> None:
 
 def test_a_drain_in_which_the_inbox_drops_records_is_incomplete(make: Make) -> None:
     publisher, subscriber = make(thread=True), make(thread=True, inbox_records_max=1)
-    subscriber.subscribe("prices", publisher.bind_publisher("prices", ANY, numbered=True), numbered=True)
+    subscriber.subscribe("prices", publisher.bind_publisher("prices", ANY))
     until(subscriber, w.PublisherReady)
     subscriber.drain(None)
     for _ in range(500):

@@ -60,11 +60,11 @@ def test_a_drain_fails_the_request_of_a_session_in_the_inbox(make: Make) -> None
     assert until(client, w.RequestFailed).error.reason == "ShuttingDown"
 
 
-@pytest.mark.parametrize("numbered", [False, True])
-def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, numbered: bool) -> None:
+@pytest.mark.parametrize("classic", [False, True])
+def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, classic: bool) -> None:
     camera, viewer = make(thread=True), make(thread=True)
-    at = camera.bind_publisher("frames", ANY, numbered=numbered, keep_latest=True, report_subscribers=True)
-    viewer.subscribe("frames", at, numbered=numbered, keep_latest=True)
+    at = camera.bind_publisher("frames", ANY, classic=classic, keep_latest=True, report_subscribers=True)
+    viewer.subscribe("frames", at, keep_latest=True)
     until(camera, w.Subscribers)
     camera.publish("frames", b"other", b"x")
     for number in range(20):
@@ -73,12 +73,12 @@ def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, number
     assert count(viewer, "wakeful_published_skipped_total") == 19
     events = [event for event in viewer.turn() if isinstance(event, w.Published | w.Gap)]
     seen = [(event.topic, event.missed if isinstance(event, w.Gap) else event.data) for event in events]
-    assert seen == [(b"other", b"x"), *[(b"front", 19)] * numbered, (b"front", bytes([19]))]
+    assert seen == [(b"other", b"x"), *[(b"front", 19)] * (not classic), (b"front", bytes([19]))]
 
 
 def test_a_plain_engine_catches_up_before_it_yields_a_record_that_has_waited(make: Make) -> None:
     camera, viewer = make(thread=True), make()
-    viewer.subscribe("poses", camera.bind_publisher("poses", ANY, numbered=True), numbered=True, keep_latest=True)
+    viewer.subscribe("poses", camera.bind_publisher("poses", ANY), keep_latest=True)
     until(viewer, w.PublisherReady)
     events = (event for event in viewer if isinstance(event, w.Published))
     for topic in range(50):
@@ -100,7 +100,7 @@ def test_a_plain_engine_catches_up_before_it_yields_a_record_that_has_waited(mak
 def feed(make: Make, **options: Any) -> tuple[w.Engine, Callable[[bytes, bytes], None]]:
     """Returns a viewer, and a call that publishes a record and waits until the viewer's engine has it."""
     camera, viewer = make(thread=True), make(thread=True, **options)
-    viewer.subscribe("frames", camera.bind_publisher("frames", ANY, numbered=True), numbered=True, keep_latest=True)
+    viewer.subscribe("frames", camera.bind_publisher("frames", ANY), keep_latest=True)
     until(viewer, w.PublisherReady)
 
     def publish(topic: bytes, data: bytes) -> None:
@@ -109,6 +109,28 @@ def feed(make: Make, **options: Any) -> tuple[w.Engine, Callable[[bytes, bytes],
         eventually(lambda: count(viewer, "wakeful_received_records_total") > before)
 
     return viewer, publish
+
+
+def test_a_retained_record_that_comes_again_while_it_waits_is_neither_doubled_nor_a_gap(make: Make) -> None:
+    camera, viewer = make(thread=True), make(thread=True)
+    at = camera.bind_publisher("frames", ANY, retain_latest=4096)
+    camera.publish("frames", b"t", b"1")
+    viewer.subscribe("frames", at, keep_latest=True, filters="t")
+    eventually(lambda: count(viewer, "wakeful_received_records_total") == 1)
+    assert viewer.remove_filter("frames", "t") and viewer.add_filter("frames", "t")
+    eventually(lambda: count(viewer, "wakeful_received_records_total") == 2)
+    assert [type(event) for event in viewer.turn()] == [w.PublisherReady, w.Published]
+    assert count(viewer, "wakeful_published_skipped_total") == 0
+
+
+def test_a_record_without_a_number_is_replaced_and_follows_its_gap(make: Make) -> None:
+    (viewer, publish), topic = feed(make), bytes(256)
+    for data in (b"1", b"2"):
+        publish(topic, data)
+    eventually(lambda: count(viewer, "wakeful_published_missed_total") == 1)
+    gap, record = viewer.turn()
+    assert isinstance(gap, w.Gap) and (gap.topic, gap.missed) == (topic, 1)
+    assert isinstance(record, w.Published) and (record.data, record.sequence) == (b"2", None)
 
 
 def test_a_record_follows_its_gap_although_newer_ones_keep_coming(make: Make) -> None:
@@ -123,7 +145,7 @@ def test_a_record_follows_its_gap_although_newer_ones_keep_coming(make: Make) ->
 
 def test_the_loss_of_one_publisher_leaves_the_records_of_another_replaceable(make: Make) -> None:
     (viewer, publish), other = feed(make), make(thread=True)
-    viewer.subscribe("other", other.bind_publisher("other", ANY, numbered=True), numbered=True)
+    viewer.subscribe("other", other.bind_publisher("other", ANY))
     until(viewer, w.PublisherReady)
     publish(b"t", b"old")
     other.close()

@@ -27,10 +27,10 @@ def script(form: str, body: str) -> str:
     return FORMS[form].format(body=body, indented=textwrap.indent(body, "  "))
 
 
-def publisher(form: str, numbered: bool) -> str:
+def publisher(form: str, classic: bool = False) -> str:
     """Returns a program that prints its endpoint, publishes 900 records when it has read a line, and ends."""
     body = f"""
-        print(engine.bind_publisher("feed", "{ANY}", numbered={numbered}))
+        print(engine.bind_publisher("feed", "{ANY}", classic={classic}))
         # The engine accepts subscribers meanwhile.
         await asyncio.to_thread(input)
         for _ in range(900):
@@ -52,9 +52,10 @@ def handle_until_lost(engine: w.Engine, seconds: Callable[[int], float]) -> int:
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_900_published_records_arrive(make: Make, form: str) -> None:
+@pytest.mark.parametrize("classic", [False, True])
+def test_900_published_records_arrive(make: Make, form: str, classic: bool) -> None:
     reader = make()
-    with program(publisher(form, numbered=False)) as process:
+    with program(publisher(form, classic)) as process:
         reader.subscribe("feed", line(process))
         until(reader, w.PublisherReady)
         print(file=process.stdin, flush=True)
@@ -76,11 +77,41 @@ def test_12_photos_reach_a_slow_handler(make: Make, form: str) -> None:
 def test_a_subscriber_that_reads_in_steps_gets_everything(make: Make) -> None:
     # The first pause is longer than a close waits for a confirmation. At the second, only the kernels hold records.
     pauses, reader = {1: 7, 780: 3}, make(inbox_records_max=8)
-    with program(publisher("with", numbered=True)) as process:
-        reader.subscribe("feed", line(process), numbered=True, backpressure=True)
+    with program(publisher("with")) as process:
+        reader.subscribe("feed", line(process), backpressure=True)
         until(reader, w.PublisherReady)
         print(file=process.stdin, flush=True)
         assert (handle_until_lost(reader, lambda handled: pauses.get(handled, 0)), ending(process)) == (900, (0, ""))
+
+
+def test_a_close_waits_for_small_records_and_reports_those_that_were_dropped(make: Make) -> None:
+    # Many records share each message of the queue, so its length hardly shows that the reader makes progress.
+    body = f"""
+        print(engine.bind_publisher("feed", "{ANY}", queue_bytes_max=1 << 20))
+        input()
+        for _ in range(100_000):
+            engine.publish("feed", "front", bytes(200))
+        print("published")
+    """
+    reader, handled, missed = make(), 0, 0
+    with program(script("with", body)) as process:
+        reader.subscribe("feed", line(process), backpressure=True)
+        until(reader, w.PublisherReady)
+        print(file=process.stdin, flush=True)
+        while line(process) != "published":
+            assert process.poll() is None
+        for event in reader:
+            if isinstance(event, w.PublisherLost):
+                assert event.reason == "orderly"
+                break
+            handled += isinstance(event, w.Published)
+            missed += event.missed if isinstance(event, w.Gap) else 0
+            # The first pauses together are longer than a close waits without progress.
+            if handled in (1, 1_500, 3_000):
+                time.sleep(6)
+        status, log = ending(process)
+    assert (status, handled + missed) == (0, 100_000)
+    assert f"dropped for slow subscribers: {missed}" in log and "still waited" not in log
 
 
 def test_a_close_leaves_to_the_kernel_what_a_plain_subscriber_has_not_read() -> None:
@@ -103,7 +134,7 @@ def test_a_close_gives_up_a_frozen_subscriber_although_beacons_go_on(make: Make)
     subscriber = """
         import signal
         engine = w.Engine()
-        engine.subscribe("feed", sys.argv[1], numbered=True)
+        engine.subscribe("feed", sys.argv[1])
         next(event for event in engine if isinstance(event, w.PublisherReady))
         print("ready")
         signal.raise_signal(signal.SIGSTOP)
@@ -112,10 +143,10 @@ def test_a_close_gives_up_a_frozen_subscriber_although_beacons_go_on(make: Make)
     with ExitStack() as stack:
         publishers = []
         for form in FORMS:
-            process = stack.enter_context(program(publisher(form, numbered=True)))
+            process = stack.enter_context(program(publisher(form)))
             publishers.append(process)
             at, healthy = line(process), make(thread=True)
-            healthy.subscribe("feed", at, numbered=True, filters="other")
+            healthy.subscribe("feed", at, filters="other")
             until(healthy, w.PublisherReady)
             assert line(stack.enter_context(program(subscriber, at))) == "ready"
             print(file=process.stdin, flush=True)

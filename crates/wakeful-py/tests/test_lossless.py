@@ -4,6 +4,7 @@ import asyncio
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 from kit import ANY, PATIENCE, Make, count, running, until
@@ -15,6 +16,7 @@ RECORDS, LIVES = 1_000_000, 21
 
 def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> None:
     producer = make(thread=True)
+    # Every other reader is on libzmq.
     at = producer.bind_publisher("orders", ANY, numbered=True, require_subscribers=1)
     # The producer may run ahead only by one share, or the drains would take all records before the last restart.
     shares = threading.Semaphore(0)
@@ -49,10 +51,10 @@ def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> 
 def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Make, thread: bool) -> None:
     producer, stage = make(thread=True), make(thread=thread)
     consumer = make(thread=True, inbox_bytes_max=1 << 16)
-    raw = producer.bind_publisher("raw", ANY, numbered=True, require_subscribers=1)
-    cooked = stage.bind_publisher("cooked", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
-    stage.subscribe("raw", raw, numbered=True, backpressure=True)
-    consumer.subscribe("cooked", cooked, numbered=True, backpressure=True, queue_records_max=2)
+    raw = producer.bind_publisher("raw", ANY, require_subscribers=1)
+    cooked = stage.bind_publisher("cooked", ANY, require_subscribers=1, queue_bytes_max=400_000)
+    stage.subscribe("raw", raw, backpressure=True)
+    consumer.subscribe("cooked", cooked, backpressure=True)
 
     def forward() -> None:
         for event in stage:
@@ -80,7 +82,7 @@ def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Ma
 
 def test_the_drain_of_a_subscriber_is_incomplete_if_the_inbox_drops_its_records(make: Make) -> None:
     producer, reader = make(thread=True), make(inbox_records_max=1)
-    reader.subscribe("raw", producer.bind_publisher("raw", ANY, numbered=True), numbered=True)
+    reader.subscribe("raw", producer.bind_publisher("raw", ANY))
     until(reader, w.PublisherReady)
     for _ in range(500):
         producer.publish("raw", b"t", b"1")
@@ -112,8 +114,10 @@ def fill(producer: w.Engine, frame: bytes) -> int:
 @pytest.mark.parametrize("transport", ["direct", "libzmq"])
 def test_a_full_inbox_stops_only_its_subscriber_and_drops_nothing(make: Make, transport: str) -> None:
     producer, recorder = make(thread=True), make(thread=True, transport=transport, inbox_bytes_max=1 << 16)
-    at = producer.bind_publisher("frames", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
-    recorder.subscribe("frames", at, numbered=True, backpressure=True, queue_records_max=2)
+    numbered = transport == "libzmq"
+    at = producer.bind_publisher("frames", ANY, numbered=numbered, require_subscribers=1, queue_bytes_max=4 << 20)
+    short_queue: dict[str, Any] = {"queue_records_max": 2} if transport == "libzmq" else {}
+    recorder.subscribe("frames", at, numbered=numbered, backpressure=True, **short_queue)
     accepted = fill(producer, bytes(1 << 20))
 
     recorder.connect("calls", producer.serve("calls", ANY))
@@ -132,9 +136,9 @@ def test_a_full_inbox_stops_only_its_subscriber_and_drops_nothing(make: Make, tr
 def test_an_async_reader_pushes_back(make: Make) -> None:
     async def main() -> None:
         producer = make(thread=True)
-        at = producer.bind_publisher("frames", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
+        at = producer.bind_publisher("frames", ANY, require_subscribers=1, queue_bytes_max=4 << 20)
         async with w.AsyncEngine(inbox_bytes_max=1 << 16) as recorder:
-            recorder.subscribe("frames", at, numbered=True, backpressure=True)
+            recorder.subscribe("frames", at, backpressure=True)
             accepted = await asyncio.to_thread(fill, producer, bytes(1 << 20))
             numbers = []
             async for event in recorder:
@@ -150,6 +154,6 @@ def test_an_async_reader_pushes_back(make: Make) -> None:
 def test_caught_up_tells_the_run(make: Make) -> None:
     producer, consumer = make(thread=True), make()
     consumer.subscribe(
-        "orders", producer.bind_publisher("orders", ANY, numbered=True), numbered=True, report_caught_up=True
+        "orders", producer.bind_publisher("orders", ANY), report_caught_up=True
     )
     assert producer.last_sequence("orders", b"t") == (until(consumer, w.CaughtUp).run, 0)

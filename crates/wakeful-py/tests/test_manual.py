@@ -45,10 +45,10 @@ def test_each_setting_of_rust_is_accepted_or_listed_as_an_exception(make: Make) 
 
 def test_topics_filters_and_keys_may_be_text(make: Make) -> None:
     server, client = pair(make)
-    at = server.bind_publisher("prices", ANY, numbered=True, retain_latest=4096)
+    at = server.bind_publisher("prices", ANY, retain_latest=4096)
     server.publish("prices", "¥", b"1")
     server.publish_wait("prices", "€", b"2")
-    client.subscribe("prices", at, numbered=True, filters="€")
+    client.subscribe("prices", at, filters="€")
     record = until(client, w.Published)
     assert (record.topic, record.sequence) == ("€".encode(), server.last_sequence("prices", "€"))
     assert client.add_filter("prices", "¥") and client.remove_filter("prices", "€")
@@ -73,7 +73,7 @@ def test_a_program_that_only_publishes_sees_the_hint_about_a_full_queue() -> Non
     source = f"""
         import time
         source, sink = w.Engine(), w.Engine()
-        sink.subscribe("frames", source.bind_publisher("frames", "{ANY}", numbered=True, queue_records_max=2), numbered=True)
+        sink.subscribe("frames", source.bind_publisher("frames", "{ANY}", queue_bytes_max=4 << 20))
         while not sink.wait(0.01):
             source.wait(0.01)
         for _ in range(3000):
@@ -82,7 +82,7 @@ def test_a_program_that_only_publishes_sees_the_hint_about_a_full_queue() -> Non
         os._exit(1)
     """
     with program(source) as process:
-        assert "raise `queue_records_max`" in line(process)
+        assert "raise `queue_bytes_max`" in line(process)
 
 
 def test_at_twice_its_capacity_the_asyncio_server_answers_or_declines_every_request_in_time(tmp_path: Path) -> None:

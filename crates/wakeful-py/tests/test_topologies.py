@@ -39,8 +39,8 @@ def test_a_host_name_is_looked_up(make: Make) -> None:
 
 def test_a_subscriber_of_one_family_dials_ipv4_first(make: Make) -> None:
     publisher, subscriber = make(thread=True), make(thread=True)
-    endpoint = publisher.bind_publisher("prices", ANY, numbered=True)
-    subscriber.subscribe("prices", endpoint.replace("127.0.0.1", "localhost"), numbered=True, one_family=True)
+    endpoint = publisher.bind_publisher("prices", ANY)
+    subscriber.subscribe("prices", endpoint.replace("127.0.0.1", "localhost"), one_family=True)
     assert until(subscriber, w.PublisherReady) == w.PublisherReady("prices", endpoint)
 
 
@@ -141,8 +141,8 @@ def test_a_mesh_is_called_by_channel_key_and_node(make: Make, transport: str) ->
 @TRANSPORTS
 def test_a_subscriber_gets_the_topics_of_its_filters(make: Make, transport: str) -> None:
     publisher, subscriber = make(transport=transport, thread=True), make(transport=transport, thread=True)
-    endpoint = publisher.bind_publisher("prices", ANY, numbered=True)
-    subscriber.subscribe("prices", endpoint, numbered=True, filters=b"EUR")
+    endpoint = publisher.bind_publisher("prices", ANY, numbered=transport == "libzmq")
+    subscriber.subscribe("prices", endpoint, numbered=transport == "libzmq", filters=b"EUR")
     assert until(subscriber, w.PublisherReady) == w.PublisherReady("prices", endpoint)
     publisher.publish("prices", b"GBP", b"1")
     publisher.publish("prices", b"EUR/USD", b"2", b"3")
@@ -299,13 +299,13 @@ def test_metrics_and_logs_tell_of_a_loss(make: Make, caplog: pytest.LogCaptureFi
 
 def test_a_late_subscriber_gets_the_retained_record_with_its_number(make: Make) -> None:
     with w.Engine(thread=True) as feed:
-        at, trader = feed.bind_publisher("prices", ANY, numbered=True, retain_latest=4096), make()
+        at, trader = feed.bind_publisher("prices", ANY, retain_latest=4096), make()
         for topic in (b"CHF", b"EUR", b"EUR"):
             feed.publish("prices", topic, b"1.1")
         with pytest.raises(w.SendError, match="retained"):
             feed.publish("prices", b"EUR", bytes(5000))
         assert feed.forget_retained("prices", b"CHF")
-        trader.subscribe("prices", at, numbered=True)
+        trader.subscribe("prices", at)
         record = until(trader, w.Published)
         assert record.sequence is not None and record.sequence == feed.last_sequence("prices", b"EUR")
         assert (record.topic, record.sequence[1]) == (b"EUR", 2)

@@ -56,7 +56,6 @@ class _EngineOptions(TypedDict, total=False):
     inbox_records_max: int
     inbox_bytes_max: int
     queue_frames_max: int
-    published_records_max: int
     connections_max: int
     requests_max: int
     replies_max: int
@@ -118,9 +117,11 @@ class _Fanout(TypedDict, total=False):
     secret: _Secret | None
     tls: Tls | None
     numbered: bool
+    classic: bool
     keep_latest: bool
     queue_records_max: int
-    queue_bytes_max: tuple[int, int]
+    queue_bytes_max: int
+    message_bytes_max: int
 
 @type_check_only
 class _PublisherOptions(_Fanout, total=False):
@@ -134,10 +135,11 @@ class _PublisherOptions(_Fanout, total=False):
 @type_check_only
 class _SubscriberOptions(_Fanout, total=False):
     filters: str | Buffer | Iterable[str | Buffer]
+    filters_later: bool
+    publisher_channel: str
     one_family: bool
     report_caught_up: bool
     backpressure: bool
-    message_bytes_max: int
 
 @type_check_only
 class _Sessions(TypedDict, total=False):

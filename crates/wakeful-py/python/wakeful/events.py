@@ -103,7 +103,7 @@ class PublisherLost:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Records of a numbered channel never arrived, or the inbox has dropped them."""
+    """Published records never arrived, or the inbox has dropped them. The topic is empty if they had no numbers."""
 
     channel: str
     endpoint: str
@@ -126,7 +126,7 @@ class CaughtUp:
 
 @dataclass(frozen=True, slots=True)
 class CatchUpUnsupported:
-    """A publisher will never cause `CaughtUp`: it uses libzmq, is another implementation, or is behind a proxy."""
+    """A publisher will never cause `CaughtUp`: it is classic, foreign, on libzmq, or behind a proxy."""
 
     channel: str
     endpoint: str

@@ -13,21 +13,22 @@ use crate::notices::Notice;
 /// Replaces `CEILING` for the number of published records, unless the program has set a bound and wants every record.
 /// Under the default bound, all topics of a publisher then fit.
 const TOPICS_CEILING: usize = w::TOPICS_MAX / Inbox::RECORDS_MAX;
+/// How many gaps can wait beyond the ceiling: one for each topic of a publisher, and one for its records without a number.
+const GAPS_MAX: usize = w::TOPICS_MAX + 1;
 
 impl Inbox {
     pub(super) fn published(
         &mut self,
         publisher: &w::PublisherInfo,
         topic: &[u8],
-        parts: w::Parts<'_>,
+        (parts, sequence): (w::Parts<'_>, Option<w::Sequence>),
         outbox: &mut Outbox<'_>,
     ) {
         if publisher.has_backpressure() {
-            let bytes =
-                self.push_published(publisher, topic, (Copied::of(parts), outbox.sequence()), Kind::Paced);
+            let bytes = self.push_published(publisher, topic, (Copied::of(parts), sequence), Kind::Paced);
             return self.feeds.load(publisher.channel(), bytes, self.bound, outbox);
         }
-        if publisher.keeps_latest() && self.replace(publisher, topic, parts, outbox) {
+        if publisher.keeps_latest() && self.replace(publisher, topic, (parts, sequence), outbox) {
             return;
         }
         let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
@@ -41,17 +42,18 @@ impl Inbox {
             if let Some(has_dropped) = self.draining.get_mut(publisher.channel()) {
                 *has_dropped = true;
             }
-            if outbox.sequence().is_some() {
-                self.merge_gap(publisher, topic, 1);
+            if publisher.reports_gaps() {
+                // As in the engine, all records without a number share one gap, because their topics have no bound.
+                self.merge_gap(publisher, if sequence.is_some() { topic } else { b"" }, 1);
             }
             return;
         }
         if publisher.keeps_latest() {
-            self.index_next(publisher, topic, outbox.sequence());
+            self.index_next(publisher, topic, sequence);
         } else if let Some(records) = &mut self.shrunk_by {
             *records = records.saturating_add(1);
         }
-        self.push_published(publisher, topic, (Copied::of(parts), outbox.sequence()), kind);
+        self.push_published(publisher, topic, (Copied::of(parts), sequence), kind);
     }
 
     /// Adds a record, and returns its size.
@@ -86,7 +88,7 @@ impl Inbox {
         let key = self.key(publisher, topic);
         if let Some(missed) = self.gaps.get_mut(&key) {
             *missed = missed.saturating_add(records);
-        } else if self.gaps.len() < w::TOPICS_MAX {
+        } else if self.gaps.len() < GAPS_MAX {
             self.gaps.insert(key, records);
             let gap = Item::Gap(self.share(publisher), SmallVec::from(topic), 0);
             self.push(gap, Kind::Own, 0);
@@ -132,23 +134,27 @@ impl Inbox {
         }
     }
 
-    /// Returns whether the record has replaced another.
+    /// Returns whether the record has replaced another, or is waiting already.
     fn replace(
         &mut self,
         publisher: &w::PublisherInfo,
         topic: &[u8],
-        parts: w::Parts<'_>,
+        (parts, sequence): (w::Parts<'_>, Option<w::Sequence>),
         outbox: &mut Outbox<'_>,
     ) -> bool {
-        if outbox.sequence().is_some_and(|it| !self.has_brought_last(publisher, topic, it)) {
+        if sequence.is_some_and(|it| !self.has_brought_last(publisher, topic, it)) {
             return false;
         }
         let is_full = self.loads[Kind::Latest as usize].bytes >= self.ceiling_bytes();
         let Some((copied, _, bytes)) = self.waiting(publisher, topic) else { return false };
+        // A retained record can come again, and then nothing is skipped.
+        if sequence.is_some() && copied.1 == sequence {
+            return true;
+        }
         if is_full && topic.len() + parts.iter().map(<[u8]>::len).sum::<usize>() > *bytes {
             return false;
         }
-        *copied = (Copied::of(parts), outbox.sequence());
+        *copied = (Copied::of(parts), sequence);
         let (before, after) = (std::mem::replace(bytes, topic.len() + copied.0.bytes()), *bytes);
         let load = &mut self.loads[Kind::Latest as usize];
         load.bytes = load.bytes - before + after;
@@ -160,7 +166,11 @@ impl Inbox {
     pub(super) fn gap(&mut self, publisher: &w::PublisherInfo, topic: &[u8], records: u64) {
         if let Some((_, missed, _)) = self.waiting(publisher, topic) {
             *missed = missed.saturating_add(records);
-        } else if self.has_room_for_news(Kind::Gap) {
+            return;
+        }
+        // The inbox does not count the bytes of a gap, and the topic of a skipped record can have any length.
+        let topic = if topic.len() > w::TOPIC_BYTES_MAX { b"" } else { topic };
+        if self.has_room_for_news(Kind::Gap) {
             self.push(Item::Notice(Notice::gap(publisher, topic, records)), Kind::Gap, 0);
         } else {
             self.merge_gap(publisher, topic, records);

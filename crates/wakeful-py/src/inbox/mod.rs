@@ -119,7 +119,7 @@ pub(crate) struct Inbox {
     /// How many events of any kind have been taken or declined.
     departed: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
-    /// A numbered record is listed twice: for its connection, and for its run.
+    /// A record with a number is listed twice: for its connection, and for its run.
     latest: HashMap<u64, u64>,
     /// What each waiting `Item::Gap` will report, by the key of its topic.
     gaps: HashMap<u64, u64>,
@@ -555,8 +555,8 @@ impl w::Host for Inbox {
                     _ => Outcome::Declined(w::DeclineReason::ProtocolError),
                 },
             ),
-            Event::Published { publisher, topic, parts, .. } => {
-                self.published(publisher, topic, parts, outbox);
+            Event::Published { publisher, topic, parts, sequence, .. } => {
+                self.published(publisher, topic, (parts, sequence), outbox);
             }
             Event::Gap { publisher, topic, missed, .. } => self.gap(publisher, topic, missed),
             Event::Session(event) => self.on_session_event(event, outbox),
