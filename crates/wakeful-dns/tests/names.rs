@@ -187,7 +187,7 @@ fn ipv6_is_dialled_only_while_ipv4_does_not_connect() {
     let ((four, at_four), (six, at_six)) = (publisher("tcp://127.0.25.2:0"), publisher("tcp://[::1]:0"));
     let (zone, mut engine, mut others) = (Zone::default(), engine(), vec![six, four]);
     zone.set(ONE, &[&at_four, &at_six]);
-    engine.subscribe(Subscriber::new(orders())).unwrap();
+    engine.subscribe(Subscriber::new(orders()).filter(b"")).unwrap();
     // No second look-up comes, and none is needed.
     let names = zone.names(&[ONE]).interval(PATIENCE * 2).one_family();
     let mut host =
@@ -264,7 +264,7 @@ fn a_refusal_is_told_once_and_a_later_registration_gets_the_endpoints() {
     let follower = Follower::subscriber(&engine, orders(), zone.names(&[ONE])).unwrap();
     let mut host = Host { engine, follower, seen: Vec::new() };
     host.until(&mut [], |host| host.count("refused") > 0 && zone.look_ups() > 5);
-    host.engine.subscribe(Subscriber::new(orders())).unwrap();
+    host.engine.subscribe(Subscriber::new(orders()).filter(b"")).unwrap();
     host.until(&mut [], |host| host.dials() == [at(1)]);
     assert_eq!(host.seen, ["resolved", "refused"]);
 }
