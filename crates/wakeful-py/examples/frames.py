@@ -52,9 +52,7 @@ def main() -> None:
         wakeful.Engine(thread=True) as viewer,
     ):
         # `keep_latest` skips the frames that the viewer has no time for. `retain_latest` serves a late viewer.
-        endpoint = camera.bind_publisher(
-            "frames", "tcp://127.0.0.1:0", keep_latest=True, retain_latest=4 << 20
-        )
+        endpoint = camera.bind_publisher("frames", "tcp://127.0.0.1:0", keep_latest=True, retain_latest=4 << 20)
         viewer.subscribe("frames", endpoint, filters="front", keep_latest=True)
         filming = threading.Thread(target=film, args=[camera])
         filming.start()

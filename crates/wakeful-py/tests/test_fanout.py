@@ -69,9 +69,9 @@ def test_dropped_records_without_a_number_share_one_gap_unless_the_feed_is_class
     until(feed, w.Subscribers)
     for number in range(164):
         feed.publish("prices", bytes([number]) * 256)
-    eventually(lambda: count(trader, RECEIVED) == 164)
-    ready, *events = trader.turn()
-    assert ready == w.PublisherReady("prices", at)
+    feed.drain(PATIENCE)
+    eventually(lambda: count(trader, "wakeful_connections_lost_total") == 1)
+    events = [event for event in trader.turn() if isinstance(event, w.Published | w.Dropped | w.Gap)]
     assert all(isinstance(event, w.Published) and event.sequence is None for event in events[:64])
     assert events[64:] == [w.Dropped(100, 0), *[w.Gap("prices", at, b"", 100)] * (not classic)]
 

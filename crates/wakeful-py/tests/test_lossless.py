@@ -153,7 +153,5 @@ def test_an_async_reader_pushes_back(make: Make) -> None:
 
 def test_caught_up_tells_the_run(make: Make) -> None:
     producer, consumer = make(thread=True), make()
-    consumer.subscribe(
-        "orders", producer.bind_publisher("orders", ANY), report_caught_up=True
-    )
+    consumer.subscribe("orders", producer.bind_publisher("orders", ANY), report_caught_up=True)
     assert producer.last_sequence("orders", b"t") == (until(consumer, w.CaughtUp).run, 0)
