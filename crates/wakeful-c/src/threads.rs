@@ -134,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::abi::Growing;
+    use crate::registration::wakeful_flag::WAKEFUL_FLAG_FILTERS_LATER;
     use crate::registration::{
         WAKEFUL_SUBSCRIBER, wakeful_register, wakeful_registration, wakeful_unregister,
     };
@@ -155,7 +156,7 @@ mod tests {
                 size: wakeful_registration::SIZE,
                 role,
                 name,
-                flags,
+                flags: flags | WAKEFUL_FLAG_FILTERS_LATER as u64,
                 ..Growing::zeroed()
             };
             // SAFETY: The struct has the size that it states.
