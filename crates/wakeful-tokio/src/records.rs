@@ -25,7 +25,7 @@ pub struct Published {
     pub publisher: PublisherInfo,
     /// The parts after the topic. There may be none.
     pub parts: OwnedParts,
-    /// Its place in its topic, unless it [has no number](wakeful::manual::fanout#gaps). After a reconnect, a
+    /// Its place in its topic, unless the publisher gives it no number. After a reconnect, a
     /// [retained](wakeful::Publisher::retain_latest) record comes again with the same sequence.
     pub sequence: Option<Sequence>,
 }
