@@ -166,8 +166,11 @@ fn counts(wire: &mut Wire, source: &mut Node) -> Vec<(u32, u64)> {
         usize::from(source.turn().work_left) + wire.read().input.len() - before
     });
     let changed = wire.messages(usize::MAX).into_iter().filter(|it| it[0] == STATUS && it[1][2] == 6);
-    let entry =
-        |[a, b, c, d, count @ ..]: [u8; 12]| (u32::from_be_bytes([a, b, c, d]), u64::from_be_bytes(count));
+    // Each name has two bytes.
+    let entry = |[a, b, c, d, count @ .., length, t, digit]: [u8; 15]| {
+        assert_eq!([length, t, digit], [2, b't', b'0' + d]);
+        (u32::from_be_bytes([a, b, c, d]), u64::from_be_bytes(count))
+    };
     changed.flat_map(|it| it[1][19..].as_chunks().0.to_vec()).map(entry).collect()
 }
 
@@ -213,8 +216,8 @@ fn envelope(kind: u8, body: &[u8]) -> Vec<u8> {
 /// The number of earlier records, and a record with the part "x".
 const ONE_RECORD: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x01x";
 
-fn count(topic: u32, records: u64) -> Vec<u8> {
-    [&topic.to_be_bytes()[..], &records.to_be_bytes()].concat()
+fn count(topic: u32, records: u64, name: &str) -> Vec<u8> {
+    [&topic.to_be_bytes()[..], &records.to_be_bytes(), &[name.len() as u8], name.as_bytes()].concat()
 }
 
 /// Returns a raw publisher that agrees, and its subscriber, which has had the first record of "t".
@@ -233,9 +236,9 @@ fn a_subscriber_reads_records_without_numbers_their_drops_and_single_counts() {
     let messages: [[&[u8]; 2]; 6] = [
         [b"t-long", &envelope(5, ONE_RECORD)],
         [STATUS, &envelope(7, &4_u64.to_be_bytes())],
-        // Counts of unknown topics and repeated ones report nothing.
-        [STATUS, &envelope(6, &[count(0, 3), count(9, 5), count(u32::MAX, 5)].concat())],
-        [STATUS, &envelope(6, &count(0, 3))],
+        // Counts of older topics that are unknown, and repeated ones, report nothing.
+        [STATUS, &envelope(6, &[count(0, 3, "t"), count(9, 5, "t9")].concat())],
+        [STATUS, &envelope(6, &count(0, 3, "t"))],
         [TOPIC, PAYLOAD],
         [STATUS, &envelope(3, &[])],
     ];
@@ -245,13 +248,14 @@ fn a_subscriber_reads_records_without_numbers_their_drops_and_single_counts() {
 
 #[test]
 fn a_malformed_envelope_of_an_agreed_connection_loses_its_publisher() {
-    let cases: [(&[u8], _); 8] = [
+    let cases: [(&[u8], _); 9] = [
         (b"t", b"plain".to_vec()),
         (b"t", envelope(5, &ONE_RECORD[..8])),
         (b"t", envelope(5, &ONE_RECORD[..15])),
-        (b"t", envelope(6, &count(0, 3))),
+        (b"t", envelope(6, &count(0, 3, "t"))),
         (b"t", envelope(7, &[0; 8])),
-        (STATUS, envelope(6, &count(0, 3)[..11])),
+        (STATUS, envelope(6, &count(0, 3, "t")[..11])),
+        (STATUS, envelope(6, &count(u32::MAX, 3, "t"))),
         (STATUS, envelope(7, &[0; 7])),
         (STATUS, envelope(8, &[])),
     ];

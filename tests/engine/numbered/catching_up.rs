@@ -139,7 +139,8 @@ fn a_filter_that_is_added_during_a_drain_is_reported_after_a_resume() {
 
 #[test]
 fn a_second_connection_makes_up_for_the_records_that_the_first_has_lost() {
-    for (publisher, subscriber) in numbered_ends() {
+    for (kind, (publisher, subscriber)) in numbered_ends().enumerate() {
+        let is_default = kind == 0 && wakeful_testkit::transport::is_all_direct();
         let (mut source, at) = retaining(publisher, 1 << 20);
         publish_together(&mut source, [("t", "a"), ("u", "b")]);
         let first = Proxy::to(&at);
@@ -153,7 +154,9 @@ fn a_second_connection_makes_up_for_the_records_that_the_first_has_lost() {
         settle(&mut [&mut sink, &mut source]);
         assert_eq!(story(&mut sink), [""; 0]);
         sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
-        expect(&mut source, &mut sink, &["retired", "u=b", "caught up u"]);
+        // A default subscriber's host clears its state at the loss, and so gets all of it again.
+        let state: &[_] = if is_default { &["t=a", "u=b"] } else { &["u=b"] };
+        expect(&mut source, &mut sink, &[&["retired"], state, &["caught up u"]].concat());
     }
 }
 
