@@ -21,6 +21,7 @@ use crate::snapshot::Reach;
 #[cfg(feature = "tls")]
 pub use crate::tls::{certified_key, pem, server_verifier, x509};
 pub use crate::waiting::{Ticket, WaitQueue, count_unsent, note_wait, place_wait_max};
+use crate::wire::agreement::Format;
 use crate::wire::numbered::TOPICS_MAX;
 pub use crate::wire::zmtp;
 
@@ -83,6 +84,13 @@ pub fn longest_filter(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) 
 /// Returns how many new topics the numbered publisher of a channel can still take.
 pub fn topics_left(outbox: &Outbox<'_>, channel: &ChannelName) -> usize {
     publishing::topics(&outbox.core, channel).map_or(0, |topics| TOPICS_MAX - topics.len())
+}
+
+/// Returns whether the record that the host is handling comes from a [numbered](crate::Publisher::numbered) publisher, whose topics
+/// are limited. A sequence number does not show that, because an agreed connection has those too.
+pub fn is_publisher_numbered(outbox: &Outbox<'_>) -> bool {
+    let connection = outbox.core.receiving.published.and_then(|(index, _)| outbox.core.table.get(index));
+    connection.is_some_and(|it| it.feed_is(|feed| feed.format() == Format::Numbered))
 }
 
 /// How often tokio and Python check the requests that wait for a worker. A request is declined in the last quarter of its time-out
