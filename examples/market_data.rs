@@ -59,9 +59,8 @@ impl Exchange {
     /// Binds the endpoints for the feed and the snapshots, and notes their actual ports.
     fn start([feed_at, snapshots_at]: &mut [BindEndpoint; 2]) -> Outcome<Self> {
         let (mut engine, feed) = (direct_engine()?, ChannelName::new("feed")?);
-        *feed_at = engine.bind_publisher(
-            Publisher::new(feed.clone(), feed_at.clone()).numbered().retain_latest(1 << 20),
-        )?;
+        *feed_at =
+            engine.bind_publisher(Publisher::new(feed.clone(), feed_at.clone()).retain_latest(1 << 20))?;
         *snapshots_at =
             engine.serve(Server::new("snapshots".parse()?, "exchange".parse()?, snapshots_at.clone()))?;
         for (topic, bid) in [(b"quotes/ACME", 10_125), (b"quotes/BOLT", 870)] {
@@ -128,10 +127,10 @@ impl Trader {
 }
 
 impl Host for Trader {
-    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
         match event {
-            Event::Published { topic: TRADES, parts, .. } => {
-                if let (Some(trade), Some(sequence)) = (view::<Trade>(parts), outbox.sequence()) {
+            Event::Published { topic: TRADES, parts, sequence, .. } => {
+                if let (Some(trade), Some(sequence)) = (view::<Trade>(parts), sequence) {
                     self.apply(sequence, trade.shares.get());
                 }
             }
@@ -172,7 +171,7 @@ fn main() -> Outcome {
 
     let (mut engine, mut trader) = (direct_engine()?, Trader::default());
     let snapshots = ChannelName::new("snapshots")?;
-    let subscriber = Subscriber::new("feed".parse()?).numbered().filter(b"");
+    let subscriber = Subscriber::new("feed".parse()?).filter(b"");
     engine.subscribe(subscriber.publisher(Endpoint::try_from(&endpoints[0])?))?;
     engine.connect(
         Client::new(snapshots.clone(), wakeful::Rid::unique("trader")?)

@@ -82,14 +82,12 @@ fn builder() -> EngineBuilder {
 }
 
 fn publisher(channel: &str, at: &str) -> Outcome<Publisher> {
-    Ok(Publisher::new(channel.parse()?, at.parse()?).numbered().keep_latest())
+    Ok(Publisher::new(channel.parse()?, at.parse()?).keep_latest())
 }
 
 fn subscribe(channel: &str, at: &str) -> Outcome<Engine> {
     let mut engine = builder().build()?;
-    engine.subscribe(
-        Subscriber::new(channel.parse()?).numbered().keep_latest().filter(b"").publisher(at.parse()?),
-    )?;
+    engine.subscribe(Subscriber::new(channel.parse()?).keep_latest().filter(b"").publisher(at.parse()?))?;
     Ok(engine)
 }
 

@@ -45,7 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let prices = ChannelName::new("prices")?;
     let endpoint = std::env::var("PRICES").unwrap_or("tcp://127.0.0.1:5556".into());
-    let publisher = Publisher::new(prices.clone(), endpoint.parse()?).numbered().retain_latest(1 << 20);
+    let publisher = Publisher::new(prices.clone(), endpoint.parse()?).retain_latest(1 << 20);
     engine.bind_publisher(publisher)?;
     engine.publish(&prices, b"gold", &[b"2400"])?;
     println!("the exchange is open");

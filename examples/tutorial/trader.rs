@@ -79,7 +79,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new("prices")?;
     let endpoint = endpoint("PRICES", "tcp://127.0.0.1:5556")?;
     let subscriber = Subscriber::new(channel).publisher(endpoint);
-    engine.subscribe(subscriber.filter(b"").numbered().report_caught_up())?;
+    engine.subscribe(subscriber.filter(b"").report_caught_up())?;
 
     let mut printer = host_fn(|event, _| match event {
         Event::Published { topic, parts, .. } => {
