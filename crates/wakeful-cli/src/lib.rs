@@ -62,7 +62,11 @@ enum Task {
     ///
     /// With --to pull, the bridge declines requests as NotConfigured.
     ///
-    /// A numbered channel limits its topics, so --numbered suits records with a separate topic part. A
+    /// With --from pub, each different first part is a topic, for which the bridge and its subscribers keep
+    /// a count. --classic saves that memory if the plain sockets send no separate topic. The bridge drops
+    /// the envelopes of a numbered wakeful publisher, which are no plain records.
+    ///
+    /// --numbered limits the topics, so it suits only records with a separate topic part. A
     /// first part of over 255 bytes goes under its first word, which is all that the filters on
     /// wakeful's side see. After some 260,000 different topics, records with new ones share topics.
     ///
@@ -90,9 +94,9 @@ enum Task {
     /// Wait for subscribers, publish a record or one for each line, and wait until they have read all
     ///
     /// A subscriber counts only after it has stayed connected for --settle. That leaves time for a
-    /// numbered subscriber to hang up if it wants another channel, or if this command lacks --numbered.
+    /// subscriber to hang up if it wants another channel, or differs in --numbered and cannot agree.
     /// The command also stays for at least that long after its first record. If a subscriber hangs up
-    /// only after the last record, the exit code is 0, with a hint if --numbered may be missing.
+    /// only after the last record, the exit code is 0, with a hint.
     ///
     /// Like a pipe, the command goes at the pace of its slowest reader, and waits without a limit until
     /// each subscriber has read everything and closed its connection. It fails if one leaves earlier.
@@ -106,7 +110,8 @@ enum Task {
     /// Print the round trips of probes, or say why the endpoint does not become ready
     ///
     /// With a registry, one peer that answers is enough. --fanout and --session print no round trip. A
-    /// classic (unnumbered) publisher does not state its channel, so it passes --fanout with any name.
+    /// publisher states its channel only along with sequence numbers. So one with --classic passes --fanout
+    /// with any name, and so does one without --numbered if either end is on libzmq.
     Ping(call::ping::Flags),
     /// Measure round trips and throughput against a node that runs with --echo --quiet
     ///
@@ -144,7 +149,8 @@ pub fn main() -> ExitCode {
     match error.downcast_ref() {
         Some(RegisterError::TlsCertificateMissing) => say!("error: {error}: give --tls-cert and --tls-key"),
         Some(RegisterError::TlsAuthoritiesMissing) => say!("error: {error}: give --tls-ca"),
-        _ => say!("error: {error}"),
+        Some(error) => say!("error: {}", logger::with_flags(error)),
+        None => say!("error: {error}"),
     }
     match error.downcast_ref() {
         None if error.is::<tls::BadFiles>() => ExitCode::from(2),

@@ -1,5 +1,7 @@
 //! The engine's log on standard error.
 
+use std::fmt::Display;
+
 use log::LevelFilter;
 
 use crate::output::say;
@@ -8,10 +10,14 @@ pub const CERTIFICATES: &str = "wakeful::tls";
 pub const HINTS: &str = "wakeful::hint";
 pub const PLAIN_PEERS: &str = "wakeful::plain";
 
-/// The advice of the engine's hints, and what a user of the command can do instead.
+/// The advice of the engine's hints and errors, and what a user of the command can do instead.
 const ADVICE: &[(&str, &str)] = &[
     ("`queue_bytes_max`", "--queue-bytes"),
     ("`queue_records_max`", "--queue-records"),
+    ("`numbered`", "--numbered"),
+    ("`classic`", "--classic"),
+    ("`publisher_channel`", "--publisher-channel"),
+    ("report_caught_up", "--once"),
     (", or wait for room with `try_publish` (`publish_wait` in tokio and Python)", ""),
     ("turn off `shed_load`", "add --no-shed-load"),
     ("turn on `shed_load`", "leave out --no-shed-load"),
@@ -56,8 +62,12 @@ impl log::Log for Logger {
 }
 
 fn text_of(record: &log::Record<'_>) -> String {
-    let advice = if record.target() == HINTS { ADVICE } else { &[] };
-    advice.iter().fold(record.args().to_string(), |text, (setting, flag)| text.replace(setting, flag))
+    if record.target() == HINTS { with_flags(record.args()) } else { record.args().to_string() }
+}
+
+/// Returns a message of the engine, with the command's flags in place of the library's settings.
+pub fn with_flags(message: &impl Display) -> String {
+    ADVICE.iter().fold(message.to_string(), |text, (setting, flag)| text.replace(setting, flag))
 }
 
 #[cfg(test)]

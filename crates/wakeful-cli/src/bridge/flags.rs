@@ -12,6 +12,7 @@ use crate::node::flags::{
     ServerFlags, SubscriberFlags, generation, topic,
 };
 use crate::node::names::name;
+use crate::node::numbering::NumberingFlags;
 use crate::node::queue::QueueFlags;
 use crate::node::registry::RegistryFlags;
 use crate::time;
@@ -25,7 +26,6 @@ const PUBLISHED_RECORDS_MAX: u32 = 10_000;
 #[command(group = ArgGroup::new("plain").args(["plain_bind", "plain_connect"]).required(true))]
 #[command(mut_arg("drain", |flag| flag.default_value("10")))]
 #[command(mut_arg("flood", |flag| flag.hide(true)), mut_arg("slow", |flag| flag.hide(true)), mut_arg("quiet", |flag| flag.hide(true)))]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Flags {
     /// The type of the plain sockets that send to wakeful.
     #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
@@ -90,9 +90,11 @@ pub struct Flags {
     /// For fanout: carry only the topics that begin with this prefix. Repeat the flag for more [default: all].
     #[arg(long, value_name = "PREFIX", value_parser = topic)]
     subscribe: Vec<String>,
-    /// For fanout: wakeful's channel is numbered.
-    #[arg(long)]
-    pub numbered: bool,
+    /// With --to sub: the channel of the publishers, if it is meant to differ from --channel.
+    #[arg(long, value_name = "CHANNEL", conflicts_with = "classic")]
+    publisher_channel: Option<ChannelName>,
+    #[command(flatten)]
+    pub numbering: NumberingFlags,
     #[command(flatten)]
     queue: QueueFlags,
     #[command(flatten)]
@@ -202,8 +204,13 @@ impl Flags {
                 "only a plain caller gets an error reply",
             ),
             (
-                (self.numbered || !self.subscribe.is_empty()) && !self.is_fanout(),
-                "--numbered and --subscribe need --from pub or --to sub",
+                (self.numbering.numbered || self.numbering.classic || !self.subscribe.is_empty())
+                    && !self.is_fanout(),
+                "--numbered, --classic and --subscribe need --from pub or --to sub",
+            ),
+            (
+                self.publisher_channel.is_some() && self.to != Some(Receiver::Sub),
+                "--publisher-channel needs --to sub",
             ),
             (
                 self.queue.are_given() && self.from != Some(Sender::Pub),
@@ -223,7 +230,7 @@ impl Flags {
             bind_completion,
             advertise_completion,
             generation,
-            numbered,
+            numbering,
             requests_per_member,
             mut queue,
             door,
@@ -263,7 +270,7 @@ impl Flags {
                 bind: self.bind,
                 publish: None,
                 retain_latest: None,
-                numbered,
+                numbering,
                 keep_latest,
                 rid,
                 every,
@@ -280,7 +287,8 @@ impl Flags {
                 channel,
                 connect,
                 subscribe,
-                numbered,
+                publisher_channel: self.publisher_channel,
+                numbering,
                 keep_latest,
                 registry,
                 common,

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use wakeful::internal::parsers::numbered;
 use wakeful::internal::{count_unsent, note_wait, place_wait_max};
 use wakeful::{ChannelName, Completion, DeclineReason, MeshName, Outbox, RequestId, SendError, Target};
 
@@ -51,7 +52,7 @@ pub struct Forwarder {
     pub sender: Sender,
     pub channel: ChannelName,
     mesh: Option<MeshName>,
-    /// Set if the channel is numbered.
+    /// Set if the publisher is numbered, which limits its topics.
     topics: Option<Topics>,
     /// `None` if the records are no requests.
     pub timeout: Option<Duration>,
@@ -91,7 +92,7 @@ impl Forwarder {
             is_draining: false,
             has_hinted: false,
             counts: Counts::default(),
-            topics: flags.numbered.then(Topics::default),
+            topics: flags.numbering.numbered.then(Topics::default),
             spares: Vec::new(),
             is_outage: false,
         }
@@ -145,6 +146,11 @@ impl Forwarder {
     /// Returns false if the record has to wait.
     fn send(&mut self, parts: &[&[u8]], outbox: &mut Outbox<'_>) -> bool {
         let sent = match self.sender {
+            // Subscribers would take the envelope for a payload, because it would travel in another one.
+            Sender::Pub if matches!(parts, [topic, part] if numbered::parse(topic, part, 0).is_ok()) => {
+                self.drop_record(&"it is an envelope of a numbered wakeful publisher; subscribe to that without a bridge, or take away its --numbered");
+                return true;
+            }
             Sender::Pub => match &mut self.topics {
                 Some(topics) => topics.publish(outbox, &self.channel, parts),
                 None => outbox.publish(&self.channel, parts[0], &parts[1..]).map(|()| 0),

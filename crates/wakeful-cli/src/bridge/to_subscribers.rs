@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::error::Error;
 use std::time::Instant;
 
+use wakeful::internal::is_publisher_numbered;
 use wakeful::{Event, Outbox};
 
 use super::link::{Own, Parts, State};
@@ -15,6 +16,8 @@ use crate::lines::Lines;
 pub struct ToSubscribers {
     socket: Plain<Filters>,
     counts: Counts,
+    /// Whether each gap also gets a line. If each record has a topic of its own, those lines slow a bridge that is already behind.
+    prints_gaps: bool,
 }
 
 /// A SUB socket filters again, so a subscriber may get more than it wants: a long filter is cut, and too many match everything.
@@ -53,14 +56,23 @@ impl Filters {
 impl ToSubscribers {
     pub fn open(flags: &Flags) -> Result<Self, Box<dyn Error>> {
         let own = Own::new(SocketType::Pub, &["SUB", "XSUB"]);
-        Ok(Self { socket: Plain::open(flags, own, 1)?, counts: Counts::default() })
+        Ok(Self {
+            socket: Plain::open(flags, own, 1)?,
+            counts: Counts::default(),
+            prints_gaps: flags.numbering.numbered,
+        })
     }
 }
 
 impl Direction for ToSubscribers {
     fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
+        if let Event::Gap { missed, .. } = event {
+            self.counts.missed = self.counts.missed.saturating_add(missed);
+            return self.prints_gaps.then_some(event);
+        }
         let Event::Published { topic, parts, .. } = event else { return Some(event) };
-        let frame = outbox.sequence().and(parts.get(0));
+        // Only a numbered bridge derives topics. Any other publisher's topic is a part of its record.
+        let frame = parts.get(0).filter(|_| is_publisher_numbered(outbox));
         let is_shortened = frame.and_then(topics::shortened) == Some(topic);
         if is_shortened {
             self.socket.hint(topics::STRIPPED);

@@ -1,4 +1,4 @@
-//! Fits the first frames of a plain PUB into the topics of a numbered channel, which limits their length and their number.
+//! Fits the first frames of a plain PUB into the topics of a numbered publisher, which limits their length and their number.
 //!
 //! A plain PUB may send topic and payload in one frame. A record whose first frame cannot be a topic travels whole, as the payload:
 //!

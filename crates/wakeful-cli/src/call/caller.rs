@@ -125,8 +125,8 @@ impl<'a> Caller<'a> {
                 Some(Part::Node(mesh.clone(), dialling_node(rid, generation)))
             }
             Remote::Publisher(channel) => {
-                // Only a numbered subscriber learns the publisher's channel.
-                let subscriber = Subscriber::new(channel.clone()).numbered();
+                // Only a numbered subscriber learns the channel of a numbered publisher that cannot agree.
+                let subscriber = Subscriber::new(channel.clone()).numbered().filters_later();
                 let subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
                 engine.subscribe(endpoints.iter().cloned().fold(subscriber, Subscriber::publisher))?;
                 Some(Part::Subscriber(channel.clone()))
@@ -375,8 +375,11 @@ fn in_words(failure: Failure) -> String {
         Failure::Tls(TlsFailure::TlsWanted) => "give --tls-ca; sessions also need tls:// or wss://",
         Failure::Tls(TlsFailure::NoCertificate) => "give --tls-cert and --tls-key",
         Failure::Tls(TlsFailure::WrongName) => "--tls-name sets the name to expect",
-        Failure::Refused(RejectReason::ChannelMismatch)
-        | Failure::Unexpected(RejectReason::ChannelMismatch) => "it serves another channel",
+        Failure::Refused(RejectReason::ChannelMismatch) => "it serves another channel",
+        // The engine's own words name a setting that these commands do not have.
+        Failure::Unexpected(reason @ RejectReason::ChannelMismatch) => {
+            return format!("the other side is not the expected one: {reason} (it serves another channel)");
+        }
         Failure::Refused(RejectReason::TopologyMismatch) => "it is another kind of node, or in another mesh",
         Failure::Refused(RejectReason::RuntimeNotServing) => "its host is draining, relocating or in error",
         Failure::Refused(RejectReason::IdentityMismatch | RejectReason::DuplicateConnection) => {

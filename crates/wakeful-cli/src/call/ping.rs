@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use clap::{ArgAction, ArgGroup, Args};
-use wakeful::{CHECK_INTERVAL, ChannelName, Codec, Event, Failure, HostState, MeshName};
+use wakeful::{CHECK_INTERVAL, ChannelName, Codec, Event, Failure, HostState, MeshName, RejectReason};
 
 use crate::call::caller::{Caller, Remote};
 use crate::call::flags::{DialFlags, NOT_WITH_SESSION};
 use crate::call::{Outcome, wait};
+use crate::errors::usage;
 use crate::{output, signals};
 
 #[derive(Args)]
@@ -21,9 +22,10 @@ pub struct Flags {
     /// Check a node of this mesh.
     #[arg(long)]
     mesh: Option<MeshName>,
-    /// Check a publisher of this channel. It answers no probes, so ping waits 5 s longer than --timeout for its beacon.
+    /// Check a publisher of this channel, or without a name of any channel. It answers no probes, so ping waits 5 s longer than --timeout for its beacon.
     #[arg(long, value_name = "CHANNEL", conflicts_with_all = ["count", "mesh", "session", "registry_file"])]
-    fanout: Option<ChannelName>,
+    #[expect(clippy::option_option, reason = "clap takes this for a flag whose value is optional")]
+    fanout: Option<Option<ChannelName>>,
     /// Check a listener of sessions, by its heartbeat.
     #[arg(long, conflicts_with = "count", conflicts_with_all = NOT_WITH_SESSION)]
     session: bool,
@@ -35,9 +37,13 @@ pub struct Flags {
 }
 
 pub fn run(flags: &Flags) -> Outcome {
+    let (unnamed, takes_any_channel) = (ChannelName::new("ping")?, flags.fanout == Some(None));
+    if takes_any_channel && flags.dial.registry.is_given() {
+        return Err(usage("a registry lists publishers by their channel, so name one after --fanout"));
+    }
     let remote = (flags.channel.as_ref().filter(|_| !flags.session).map(Remote::Server))
         .or(flags.mesh.as_ref().map(|mesh| Remote::Node(mesh, None)))
-        .or(flags.fanout.as_ref().map(Remote::Publisher))
+        .or(flags.fanout.as_ref().map(|channel| Remote::Publisher(channel.as_ref().unwrap_or(&unnamed))))
         .unwrap_or(Remote::Sessions("", Codec::Raw));
     let mut end = Instant::now() + flags.dial.timeout() + CHECK_INTERVAL * flags.fanout.is_some().into();
     let mut caller = Caller::dial(remote, &flags.dial)?;
@@ -52,7 +58,7 @@ pub fn run(flags: &Flags) -> Outcome {
         signals::check()?;
         wait(&mut caller.engine, None)?;
         let began = Instant::now();
-        caller.turn(|event| lines.extend(ready_publisher(event)))?;
+        caller.turn(|event| lines.extend(ready_publisher(event, takes_any_channel)))?;
         let turn = began.elapsed();
         let seen = caller.engine.snapshot();
         // A listener that refuses a session sends only its closing notice, which ends the session.
@@ -80,12 +86,17 @@ pub fn run(flags: &Flags) -> Outcome {
     Ok(())
 }
 
-fn ready_publisher(event: &Event<'_>) -> Option<String> {
+fn ready_publisher(event: &Event<'_>, takes_any_channel: bool) -> Option<String> {
     match event {
         Event::PublisherReady { publisher } => {
             Some(format!("the publisher at {} is ready", publisher.endpoint()))
         }
-        // The numbered subscriber has got the beacon of a classic publisher.
+        Event::Failed { endpoint, failure: Failure::Unexpected(RejectReason::ChannelMismatch), .. }
+            if takes_any_channel =>
+        {
+            Some(format!("the publisher at {endpoint} is ready"))
+        }
+        // The numbered subscriber has got a beacon on a classic connection.
         Event::Failed { endpoint, failure: Failure::NotNumbered, .. } => {
             Some(format!("the publisher at {endpoint} is ready; it is not numbered, so it names no channel"))
         }

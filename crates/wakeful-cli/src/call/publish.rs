@@ -19,6 +19,7 @@ use crate::connection::ConnectionFlags;
 use crate::errors::usage;
 use crate::identity::random_generation;
 use crate::node::flags::{AccessFlags, topic};
+use crate::node::numbering::NumberingFlags;
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::roles::{dialable, publisher_at};
 use crate::output::say;
@@ -32,6 +33,8 @@ const BURST: (usize, usize) = (4_096, 256 << 10);
 const CLOSING_TIME_MAX: Duration = Duration::from_hours(20 * 24);
 /// The time after which the user learns why the command stands still.
 const SLOW: Duration = Duration::from_secs(10);
+/// Why a subscriber refuses a publisher.
+const DIFFER: &str = "differ in --channel or --numbered";
 
 #[derive(Args)]
 pub struct Flags {
@@ -47,9 +50,6 @@ pub struct Flags {
     topic: String,
     #[command(flatten)]
     payload: PayloadFlags,
-    /// Number the records. The subscribers need --numbered, too.
-    #[arg(long)]
-    numbered: bool,
     /// How many subscribers of the topic must be there before the first record.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     subscribers: u16,
@@ -59,6 +59,8 @@ pub struct Flags {
     /// How long they must stay before the first record, in milliseconds. Make it longer than a round trip.
     #[arg(long, value_name = "MS", default_value = "250", value_parser = time::millis)]
     settle: Duration,
+    #[command(flatten)]
+    numbering: NumberingFlags,
     #[command(flatten)]
     door: AccessFlags,
     #[command(flatten)]
@@ -100,9 +102,7 @@ pub fn run(flags: Flags) -> Outcome {
     if engine.transport() == Transport::Libzmq {
         publisher = publisher.queue_records_max(QUEUE_RECORDS_MAX);
     }
-    if flags.numbered {
-        publisher = publisher.numbered();
-    }
+    publisher = flags.numbering.apply(publisher, Publisher::numbered, Publisher::classic);
     let bound = engine.bind_publisher(door.allowed().fold(publisher, Publisher::allowed_keys))?;
     let registry = Registry::start(&flags.registry, own, || {
         let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, Rid::unique("publisher")?);
@@ -117,7 +117,7 @@ pub fn run(flags: Flags) -> Outcome {
         notice: None,
         channel,
         topic,
-        is_numbered: flags.numbered,
+        is_numbered: flags.numbering.numbered,
         settle: flags.settle,
         connected: 0,
         slow_since: None,
@@ -167,7 +167,7 @@ impl Broadcast {
                 if now >= *since.get_or_insert(now) + self.settle {
                     return Ok(());
                 }
-                // A numbered subscriber refuses a classic publisher only when it hears from it.
+                // A numbered subscriber refuses a classic connection only when it hears from the publisher.
                 if !self.is_numbered {
                     self.engine.send_beacon(&self.channel)?;
                 }
@@ -175,10 +175,10 @@ impl Broadcast {
                 has_hung_up = true;
             }
             if found < wanted && now >= end {
-                let refusal = match (has_hung_up, self.is_numbered) {
-                    (false, _) => "",
-                    (true, false) => "; one hung up at once, so it may want --numbered",
-                    (true, true) => "; one hung up at once, so it may want another channel",
+                let refusal = if has_hung_up {
+                    format!("; one hung up at once, so it may {DIFFER}")
+                } else {
+                    String::new()
                 };
                 let others = match self.connected.saturating_sub(found) {
                     0 => String::new(),
@@ -257,10 +257,8 @@ impl Broadcast {
             self.step(None)?;
         }
         // A refusal that took longer than `--settle` looks like a subscriber that has had enough.
-        if self.reach().0 < subscribers && !self.is_numbered {
-            say!(
-                "hint: a subscriber hung up first; if it is numbered, it has taken nothing, so add --numbered"
-            );
+        if self.reach().0 < subscribers {
+            say!("hint: a subscriber hung up first; it has taken nothing if the ends {DIFFER}");
         }
         // The deadline of a drain is the time that closing sockets get.
         self.engine.drain(CLOSING_TIME_MAX)?;

@@ -13,6 +13,8 @@ pub struct Counts {
     pub failed: u64,
     /// Records and replies that had no way on.
     pub dropped: u64,
+    /// Published records that never reached the bridge, as gaps report them.
+    pub missed: u64,
     /// The messages that a stop has cut off.
     #[serde(skip)]
     pub cut_off: u64,
@@ -24,11 +26,11 @@ pub struct Counts {
 
 impl Counts {
     pub fn troubles(self) -> u64 {
-        self.failed + self.dropped + self.unconfirmed
+        (self.failed + self.dropped + self.unconfirmed).saturating_add(self.missed)
     }
 
     pub fn metrics(self) -> String {
-        let Self { forwarded, replied, failed, dropped, unconfirmed, waiting, .. } = self;
+        let Self { forwarded, replied, failed, dropped, missed, unconfirmed, waiting, .. } = self;
         let mut text = format!(
             "# HELP wakeful_bridge_waiting Records that wait in the bridge\n# TYPE wakeful_bridge_waiting gauge\n\
              wakeful_bridge_waiting {waiting}\n\
@@ -39,6 +41,7 @@ impl Counts {
             ("replied", replied),
             ("failed", failed),
             ("dropped", dropped),
+            ("missed", missed),
             ("unconfirmed", unconfirmed),
         ];
         for (outcome, count) in all {

@@ -80,8 +80,8 @@ fn each_reason_has_its_word() {
     assert_eq!(words.join(" "), "Orderly Transport Protocol NeverReady Unverified KeyRevoked Replaced Closed Retired Unregistered Stopped Untrusted");
     let words = [S::NoAnswer, S::NoAnswerUnread, S::NoAnswerPaused, S::NotAskable, S::NoRecord].map(L::Silence).map(lost);
     assert_eq!(words.join(" "), "NoAnswer NoAnswerUnread NoAnswerPaused NotAskable NoRecord");
-    let words = [F::Unreachable, F::NotZeroMq, F::KeyRefused, F::WrongKey, F::NoKeys, F::KeysWanted, F::TimedOut, F::Protocol, F::NoSocket, F::NotNumbered, F::SecretRefused, F::NoSecret].map(failed);
-    assert_eq!(words.join(" "), "Unreachable NotZeroMq KeyRefused WrongKey NoKeys KeysWanted TimedOut Protocol NoSocket NotNumbered SecretRefused NoSecret");
+    let words = [F::Unreachable, F::NotZeroMq, F::KeyRefused, F::WrongKey, F::NoKeys, F::KeysWanted, F::TimedOut, F::Protocol, F::NoSocket, F::NotNumbered, F::Numbered, F::SecretRefused, F::NoSecret].map(failed);
+    assert_eq!(words.join(" "), "Unreachable NotZeroMq KeyRefused WrongKey NoKeys KeysWanted TimedOut Protocol NoSocket NotNumbered Numbered SecretRefused NoSecret");
     let words = [U::TimedOut, U::Cancelled, U::RouteLost, U::Shutdown].map(|why| capital(why.name()));
     assert_eq!(words.join(" "), "TimedOut Cancelled RouteLost Shutdown");
     let why = RejectReason::ChannelMismatch;

@@ -12,6 +12,7 @@ use wakeful::{
 use crate::connection::ConnectionFlags;
 use crate::credentials::{FromFile, read_allowed};
 use crate::node::names::name;
+use crate::node::numbering::NumberingFlags;
 use crate::node::queue::QueueFlags;
 use crate::node::registry::RegistryFlags;
 use crate::{size, time};
@@ -183,9 +184,6 @@ pub struct PublisherFlags {
     /// A record to publish repeatedly. Its topic ends at the first =.
     #[arg(long, value_name = "TOPIC=TEXT", value_parser = publication)]
     pub publish: Option<Publication>,
-    /// Number the records, so that subscribers with --numbered see what they miss.
-    #[arg(long)]
-    pub numbered: bool,
     /// Keep only the newest record of each topic for a slow subscriber. It needs the direct transport.
     #[arg(long)]
     pub keep_latest: bool,
@@ -198,6 +196,8 @@ pub struct PublisherFlags {
     /// The time between two records, in milliseconds.
     #[arg(long, value_name = "MS", default_value = "1000", requires = "publish", value_parser = time::millis)]
     pub every: Duration,
+    #[command(flatten)]
+    pub numbering: NumberingFlags,
     #[command(flatten)]
     pub queue: QueueFlags,
     #[command(flatten)]
@@ -217,13 +217,12 @@ pub struct SubscriberFlags {
     /// name is resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
-    /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes. An empty
-    /// prefix takes all. Without this flag the node only reports which publishers are alive.
-    #[arg(long, value_name = "PREFIX", value_parser = topic)]
+    /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes [default: all].
+    #[arg(long, value_name = "PREFIX", value_parser = topic, default_value = "", hide_default_value = true)]
     pub subscribe: Vec<String>,
-    /// Print a `gap` line for missed records. The publishers need --numbered, too.
-    #[arg(long)]
-    pub numbered: bool,
+    /// The channel of the publishers, if it is meant to differ from --channel. A publisher of any other channel is refused.
+    #[arg(long, value_name = "CHANNEL", conflicts_with = "classic")]
+    pub publisher_channel: Option<ChannelName>,
     /// Skip to the newest record of each topic when the output is slower than the publisher.
     ///
     /// If the output is a pipe, the node waits up to 1 s for the reader to take each record.
@@ -231,9 +230,11 @@ pub struct SubscriberFlags {
     pub keep_latest: bool,
     /// Print the records that the publishers retain, and exit. New records that arrive meanwhile are printed, too.
     ///
-    /// The publishers need the direct transport. The command fails if one of them is not ready within 10 s.
-    #[arg(long, requires_all = ["numbered", "subscribe"])]
+    /// The publishers need the direct transport, and no --classic. The command fails if one of them is not ready within 10 s.
+    #[arg(long)]
     pub once: bool,
+    #[command(flatten)]
+    pub numbering: NumberingFlags,
     #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]

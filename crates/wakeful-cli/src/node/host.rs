@@ -4,18 +4,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Completion, DeclineReason, Engine, Event, Host, MeshName, Outbox, Parts, Pressure,
-    SendError, SessionEvent, Target,
+    ChannelName, Completion, DeclineReason, Endpoint, Engine, Event, Failure, Host, MeshName, Outbox, Parts,
+    Pressure, RejectReason, SendError, SessionEvent, Target,
 };
 
 use crate::bridge::Bridge;
-use crate::lines::objects::{self, Certificate, Snapshot, Topic, ms};
+use crate::lines::objects::{self, Certificate, FANOUT, Snapshot, Topic, ms};
 use crate::lines::words::{capital, failed, lost};
 use crate::lines::{Line, Lines};
+use crate::logger::with_flags;
 use crate::node::answers::Answers;
 use crate::node::files::Files;
 use crate::node::flags::{CommonFlags, Publication};
-use crate::node::hints::Hints;
 use crate::node::once::Once;
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
@@ -41,7 +41,6 @@ pub struct Node {
     pub is_done: bool,
     answers: Answers,
     sessions: Sessions,
-    pub hints: Hints,
     pub once: Option<Once>,
     pub tls: TlsFlags,
     pub files: Files,
@@ -148,7 +147,6 @@ impl Node {
             files: Files::default(),
             bridge: None,
             sessions: Sessions::default(),
-            hints: Hints::default(),
             once: None,
             tls: common.connection.tls.clone(),
         }
@@ -232,6 +230,7 @@ impl Node {
             Event::Failed { topology, endpoint, failure, attempt, .. } => {
                 let line = Line::Refused { reason: failed(failure), attempt };
                 lines.endpoint(topology.as_str(), endpoint.as_str(), None, line);
+                advise(endpoint, failure, lines.topology == FANOUT);
             }
             Event::Message { peer, channel, parts, .. } => {
                 let Some(parts) = self.take(parts) else { return };
@@ -252,9 +251,9 @@ impl Node {
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher(publisher, Line::PublisherLost { reason: lost(reason) });
             }
-            Event::Published { publisher, topic, parts, .. } => {
+            Event::Published { publisher, topic, parts, sequence, .. } => {
                 let Some(parts) = self.take(parts) else { return };
-                let number = outbox.sequence().map(|it| it.number);
+                let number = sequence.map(|it| it.number);
                 self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts, number });
                 if publisher.keeps_latest() {
                     output::await_reader();
@@ -284,9 +283,22 @@ impl Node {
     }
 }
 
+/// Names the flag that mends a failed dial, if one does. The engine reports each reason once until it has connected.
+fn advise(endpoint: &Endpoint, failure: Failure, is_subscriber: bool) {
+    let at = endpoint.as_str();
+    match failure {
+        Failure::WrongSocket(kind) => say!("hint: {at} is {kind}; check the port"),
+        Failure::Numbered | Failure::NotNumbered | Failure::Unexpected(RejectReason::ChannelMismatch)
+            if is_subscriber =>
+        {
+            say!("hint: {at}: {}", with_flags(&failure));
+        }
+        _ => {}
+    }
+}
+
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        self.hints.look_at(&event);
         if let Some(once) = &mut self.once {
             once.look_at(&event);
         }

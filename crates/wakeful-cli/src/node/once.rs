@@ -7,6 +7,7 @@ use wakeful::{Endpoint, Engine, Event, IntentStatus, RouteState};
 use wakeful_dns::Follower;
 
 use super::pace::Pace;
+use crate::logger::with_flags;
 
 /// How long the command waits for a publisher that is not ready.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ impl Once {
     ) -> Result<bool, String> {
         if let Some(endpoint) = &self.unsupported {
             return Err(format!(
-                "the publisher at {endpoint} cannot tell when its state is complete; it needs the direct transport, and no proxy in between"
+                "the publisher at {endpoint} cannot tell when its state is complete; it needs the direct transport, no --classic, and no proxy in between"
             ));
         }
         if !self.reviews.is_due(now) {
@@ -72,7 +73,7 @@ impl Once {
         }
         Err(match missing.first() {
             Some(intent) => {
-                format!("the state is incomplete: {intent}")
+                format!("the state is incomplete: {}", with_flags(intent))
             }
             None => "the state is incomplete: a publisher was not found".into(),
         })

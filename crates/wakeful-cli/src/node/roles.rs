@@ -17,7 +17,6 @@ use crate::node::flags::{
     Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
     SessionsFlags, SubscriberFlags,
 };
-use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::names::{known, resolved, with_key};
 use crate::node::once::Once;
@@ -156,14 +155,12 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let mut publisher = publisher_at(&flags.channel, &flags.bind);
     publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
-    if flags.numbered {
-        publisher = publisher.numbered();
-    }
+    publisher = flags.numbering.apply(publisher, Publisher::numbered, Publisher::classic);
     if flags.keep_latest {
         publisher = publisher.keep_latest();
     }
     publisher = flags.retain_latest.into_iter().fold(publisher, Publisher::retain_latest);
-    publisher = flags.queue.bound(publisher, engine, &flags)?;
+    publisher = flags.queue.bound(publisher, engine)?;
     publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.bind_publisher(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| Rid::unique("publisher"), Ok)?, random_generation());
@@ -191,13 +188,13 @@ fn subscribe(
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     node.once = flags.once.then(|| Once::new(flags.connect.len()));
     let targets = resolved(flags.connect, is_bridge, flags.common.seconds)?;
-    // A classic subscriber would get each record twice from a publisher's old and new address, too.
-    let targets = if flags.numbered { targets.sticky() } else { targets.one_family() };
+    // Classic connections to two addresses of one publisher would bring each record twice. Only these flags refuse them.
+    let targets =
+        if flags.numbering.numbered || flags.once { targets.sticky() } else { targets.one_family() };
     let mut subscriber = Subscriber::new(flags.channel.clone());
     subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
-    if flags.numbered {
-        subscriber = subscriber.numbered();
-    }
+    subscriber = flags.numbering.apply(subscriber, Subscriber::numbered, Subscriber::classic);
+    subscriber = flags.publisher_channel.into_iter().fold(subscriber, Subscriber::publisher_channel);
     if flags.keep_latest {
         subscriber = subscriber.keep_latest();
     }
@@ -209,9 +206,6 @@ fn subscribe(
     node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
-    if !flags.once {
-        node.hints = Hints::for_subscriber(&flags.subscribe, flags.numbered);
-    }
     Ok((node, flags.common))
 }
 
