@@ -57,8 +57,8 @@ for receiver_flags, envelope in [("--to pull", 0), ("--to router", 1)]:
                 sender.send_multipart(record)
             assert [receiver.recv_multipart()[envelope:] for _ in RECORDS] == RECORDS
 
-for numbered in ["", "--numbered"]:
-    with joined("--from pub", "--to sub", numbered) as (publisher, subscriber):
+for numbering in ["", "--numbered", "--classic"]:
+    with joined("--from pub", "--to sub", numbering) as (publisher, subscriber):
         subscriber.subscribe(b"")
         assert any(publisher.send(b"joined") or subscriber.poll(20) for _ in range(3000))
         publisher.send(b"begin")

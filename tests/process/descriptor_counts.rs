@@ -101,7 +101,7 @@ pub fn say() {
     // ZeroMQ's I/O thread opens the descriptor of the TCP connection.
     let _dial = mutes[0].accept().unwrap();
     say("dialled server", 1);
-    engine.subscribe(Subscriber::new(channel()).publisher(other)).unwrap();
+    engine.subscribe(Subscriber::new(channel()).filter(b"").publisher(other)).unwrap();
     let _ = engine.turn(&mut Inbox::default());
     let _dial = mutes[1].accept().unwrap();
     say("dialled publisher", 1);

@@ -34,7 +34,9 @@ fn the_direct_transport_starts_no_thread_and_takes_one_file_descriptor_for_each_
         engine.bind_publisher(Publisher::new("ticks".parse().unwrap(), any())).unwrap();
         takes("publisher", 1);
         engine.connect(Client::new(channel(), rid("a")).server(mute.1.clone())).unwrap();
-        engine.subscribe(Subscriber::new("ticks".parse().unwrap()).publisher(mute.1.clone())).unwrap();
+        engine
+            .subscribe(Subscriber::new("ticks".parse().unwrap()).filter(b"").publisher(mute.1.clone()))
+            .unwrap();
         wait_until("both dials", || !engine.turn(&mut Inbox::default()).work_left);
         takes("dials", 2);
         let _stranger = connect(&at);

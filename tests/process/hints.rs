@@ -7,7 +7,7 @@ use wakeful::{Client, DeclineReason, Pressure, Publisher, Server, Subscriber, Tr
 use wakeful_testkit::fanout::{Stage, TOPIC};
 use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
 use wakeful_testkit::{
-    Config, Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
+    Config, Node, any_path, channel, clock, ms, rid, s, settle, transport, until, until_ready,
 };
 
 use crate::logs::{read, texts};
@@ -46,7 +46,9 @@ fn fanout(mut source: Node, publisher: Publisher, subscriber: Subscriber) -> (No
 #[test]
 fn the_line_of_a_ready_publisher_says_if_the_subscriber_has_no_filter() {
     read(LevelFilter::Info);
-    for (subscriber, lacks_filter) in [(subscriber(), true), (subscriber().filter(b""), false)] {
+    for (subscriber, lacks_filter) in
+        [(subscriber().filters_later(), true), (subscriber().filter(b""), false)]
+    {
         let ends = fanout(Node::new(), publisher(), subscriber);
         let (level, line) = texts("wakeful::connection").pop().unwrap();
         assert!(line.starts_with("Fanout orders: a publisher is ready"), "{line}");
@@ -74,37 +76,17 @@ fn a_drop_that_gives_up_its_last_records_says_how_many_were_left() {
 }
 
 #[test]
-fn a_classic_subscriber_of_a_numbered_publisher_is_told_once() {
-    read(LevelFilter::Warn);
-    for (publisher, subscriber, hint) in [
-        (publisher().numbered(), subscriber().filter(b"t"), Some("set `numbered` at both ends")),
-        (
-            publisher().numbered(),
-            subscriber().filter(b"t").keep_latest(),
-            Some("set `numbered` at both ends"),
-        ),
-        (publisher().numbered(), subscriber().filter(b"t").numbered(), None),
-        (publisher().numbered(), subscriber(), None),
-        (publisher(), subscriber().filter(b"t"), None),
-    ] {
-        let (mut source, mut sink) = fanout(Node::new(), publisher, subscriber);
-        assert_hint(hint);
-        pass_all(&mut [&mut source, &mut sink], s(11), s(1));
-        assert_hint(None);
-    }
-}
-
-#[test]
 fn a_publisher_is_told_once_of_drops_but_not_of_replaced_or_refused_records() {
+    // On libzmq, a publisher knows of no drops, and a subscriber that stands still reads ahead.
+    transport::pin(Transport::Direct);
     read(LevelFilter::Warn);
     for (publisher, may_drop, hint) in [
         (publisher(), true, Some("Fanout orders: records are dropped")),
         (publisher().keep_latest(), true, None),
         (publisher(), false, None),
     ] {
-        let source = Node::of(transport::builder_on(Transport::Direct, Config::default()).build().unwrap());
-        let subscriber = subscriber().filter(b"").queue_records_max(2);
-        let (mut source, _sink) = fanout(source, publisher.queue_records_max(8), subscriber);
+        let (mut source, _sink) =
+            fanout(Node::new(), publisher.queue_bytes_max(8 << 20), subscriber().filter(b""));
         let part = vec![0; 1 << 20];
         for _ in 0..40 {
             if may_drop {

@@ -103,7 +103,10 @@ fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
                 source.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();
             } else {
                 let at = source.engine.bind_publisher(Publisher::new(ticks.clone(), any_path())).unwrap();
-                let subscriber = Subscriber::new(ticks.clone()).filter(b"").queue_records_max(2);
+                let subscriber = Subscriber::new(ticks.clone()).filter(b"");
+                // libzmq's thread would read ahead for a subscriber that stands still.
+                let is_libzmq = sink.engine.transport() == wakeful::Transport::Libzmq;
+                let subscriber = if is_libzmq { subscriber.queue_records_max(2) } else { subscriber };
                 sink.engine.subscribe(subscriber.publisher(Endpoint::try_from(&at).unwrap())).unwrap();
             }
             until(&mut [source, sink], "ready", |nodes| {

@@ -324,7 +324,7 @@ fn a_plain_socket_of_any_type_gets_one_line_that_names_the_manual() {
             "publisher" => engine.bind_publisher(Publisher::new(channel(), any())).map(connect),
             "client" => engine.connect(Client::new(channel(), rid("own")).server(bind())),
             "node" => engine.join(mesh::plain("own").peer(bind())).map(drop),
-            _ => engine.subscribe(Subscriber::new(channel()).publisher(bind())),
+            _ => engine.subscribe(Subscriber::new(channel()).filters_later().publisher(bind())),
         }
         .unwrap();
         pass_all(&mut [&mut node], s(70), s(1));

@@ -51,7 +51,9 @@ pub fn open(kind: &str, limit: u64) {
             engine.join(node).map(drop)
         }
         "publisher" => engine.bind_publisher(Publisher::new(channel(), any())).map(drop),
-        "subscriber" => engine.subscribe(Subscriber::new(channel()).publisher(mute).publisher(nobody)),
+        "subscriber" => {
+            engine.subscribe(Subscriber::new(channel()).filter(b"").publisher(mute).publisher(nobody))
+        }
         _ => panic!("no such kind: {kind}"),
     };
     for _ in 0..10 {

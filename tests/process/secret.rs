@@ -21,7 +21,8 @@ fn a_secret_appears_in_no_debug_text_log_line_snapshot_or_metric() {
         let [mut friend, mut stranger] = [right, wrong].map(|secret| {
             let (mut dialler, _) = Node::join(plain("b").peer(node.clone()).secret(secret.clone()));
             let client = Client::new(channel(), rid("b")).server(server.clone()).secret(secret.clone());
-            let subscriber = Subscriber::new(named("ticks")).publisher(publisher.clone()).secret(secret);
+            let subscriber =
+                Subscriber::new(named("ticks")).filter(b"").publisher(publisher.clone()).secret(secret);
             printed.push(format!("{client:?} {subscriber:?}"));
             dialler.engine.connect(client).unwrap();
             dialler.engine.subscribe(subscriber).unwrap();

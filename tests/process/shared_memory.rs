@@ -34,10 +34,9 @@ fn sleeper(builder: EngineBuilder) -> Node {
 fn connected(listener: EngineBuilder, dialler: EngineBuilder) -> [Node; 2] {
     let mut far = sleeper(listener);
     let server = far.serve(Server::new(channel(), rid("server"), any_path()));
-    let feed =
-        far.engine.bind_publisher(Publisher::new(ticks(), any_path()).numbered().keep_latest()).unwrap();
+    let feed = far.engine.bind_publisher(Publisher::new(ticks(), any_path()).keep_latest()).unwrap();
     let mut near = sleeper(dialler).dialling("client", &server);
-    let subscriber = Subscriber::new(ticks()).numbered().keep_latest().filter(b"t");
+    let subscriber = Subscriber::new(ticks()).keep_latest().filter(b"t");
     near.engine.subscribe(subscriber.publisher(Endpoint::try_from(&feed).unwrap())).unwrap();
     let mut nodes = [far, near];
     events_of_a_second(&mut nodes);

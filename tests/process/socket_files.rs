@@ -67,7 +67,7 @@ fn a_dialler_without_permission_is_told_so_and_connects_once_it_has_that() {
             assert_eq!(first_failure(&mut client, &mut server), "permissionDenied");
             assert!(child::LOGGED.lock().unwrap().pop().unwrap().contains("permission denied"));
             let mut subscriber = Node::new();
-            subscriber.engine.subscribe(Subscriber::new(ticks()).publisher(at)).unwrap();
+            subscriber.engine.subscribe(Subscriber::new(ticks()).filter(b"").publisher(at)).unwrap();
             assert_eq!(first_failure(&mut subscriber, &mut server), "permissionDenied");
             set_mode(closed, 0o700);
             settle(&mut [&mut client]);

@@ -431,6 +431,8 @@ fn flags_that_do_not_fit_the_plain_type_are_refused_and_no_file_is_replaced() {
     for (flags, code, why) in [
         (format!("--from req --plain-bind {any} --bind {any}"), 2, "give either --connect or --registry"),
         (format!("--from pub --plain-bind {any} --connect {there}"), 2, "give --bind"),
+        (format!("--to pull --plain-bind {any} --bind {any} --classic"), 2, "need --from pub or --to sub"),
+        (format!("--from pub --plain-bind {any} --bind {any} --publisher-channel d"), 2, "needs --to sub"),
         (format!("--to router --plain-bind {any} --bind {any}"), 2, "needs --plain-connect"),
         (format!("--to pull --plain-bind {any} --bind {any} --timeout 1s"), 2, "only requests"),
         (format!("--to rep --plain-bind ws://127.0.0.1:0 --bind {any}"), 2, "tcp:// or ipc://"),

@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful_testkit::s;
+use wakeful::Transport;
+use wakeful_testkit::{s, transport};
 
 use super::call::{Call, command};
 use super::process::{Node, at_ms};
@@ -27,26 +28,25 @@ fn lost(node: &Node) -> Vec<&Value> {
 }
 
 #[test]
-#[ignore = "takes long in real time"]
 fn a_publisher_and_its_subscribers_print_one_line_for_each_event() {
+    // Only there does a publisher announce its stop without a flag.
+    transport::pin(Transport::Direct);
     let (mut publisher, endpoint) = Node::publisher("--publish EUR/USD=1.1=x --every 20");
     let mut wants_it = Node::subscriber(&[&endpoint], "--subscribe USD --subscribe EUR");
     let mut wants_all = Node::subscriber(&[&endpoint], "--subscribe=");
     let mut wants_another = Node::subscriber(&[&endpoint], "--subscribe EUR/USDT");
-    let mut wants_none = Node::subscriber(&[&endpoint], "");
-    for subscriber in [&mut wants_it, &mut wants_all] {
+    let mut names_none = Node::subscriber(&[&endpoint], "");
+    for subscriber in [&mut wants_it, &mut wants_all, &mut names_none] {
         let heard = subscriber.next("published");
         assert_eq!((&heard["topic"], &heard["parts"]), (&json!("EUR/USD"), &json!(["1.1=x"])));
         subscriber.next("published");
     }
-    // These two get no matching record, so the beacon makes the publisher ready.
     wants_another.next("publisher_ready");
-    wants_none.next("publisher_ready");
     publisher.command("stop");
     assert!(publisher.end().success());
     assert_eq!(publisher.life(), ["listening", "stopped"]);
-    for mut subscriber in [wants_it, wants_all, wants_another, wants_none] {
-        assert_eq!(subscriber.next("publisher_lost")["reason"], "Transport");
+    for mut subscriber in [wants_it, wants_all, wants_another, names_none] {
+        assert_eq!(subscriber.next("publisher_lost")["reason"], "Orderly");
         assert_eq!(subscriber.next("refused")["reason"], "Unreachable");
         subscriber.command("stop");
         assert!(subscriber.end().success());
@@ -191,22 +191,24 @@ fn a_subscriber_frozen_during_a_flood_delays_no_other_and_loses_no_publisher() {
 
 #[test]
 fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_time_for() {
-    let (_publisher, at) = Node::publisher("--publish t=1 --every 2 --numbered --keep-latest");
-    let flags = format!("subscriber --channel ticks --connect {at} --subscribe t --numbered --keep-latest");
+    transport::pin(Transport::Direct);
+    let (_publisher, at) = Node::publisher("--publish t=1 --every 2 --keep-latest");
+    let flags = format!("subscriber --channel ticks --connect {at} --subscribe t --keep-latest");
     let mut call = Call::spawn(&mut command(&flags));
     // A larger buffer would take lines ahead of their time.
     let lines = BufReader::with_capacity(1, call.stdout.take().unwrap()).lines();
-    let mut pace = Node::subscriber(&[&at], "--subscribe t --numbered");
+    let mut pace = Node::subscriber(&[&at], "--subscribe t");
     let mut slowly = lines.take(50).inspect(|_| (0..10).for_each(|_| drop(pace.next("published"))));
     assert!(slowly.any(|line| line.unwrap().contains(r#""event":"gap""#)));
 }
 
 #[test]
 fn a_late_subscriber_prints_the_retained_record_with_its_number() {
-    let flags = "--publish EUR=1.1 --every 2s --numbered --retain-latest 4096 --transport direct";
+    transport::pin(Transport::Direct);
+    let flags = "--publish EUR=1.1 --every 2s --retain-latest 4096";
     let (_publisher, endpoint) = Node::publisher(flags);
     let first_number = || {
-        let heard = Node::subscriber(&[&endpoint], "--subscribe EUR --numbered").next("published");
+        let heard = Node::subscriber(&[&endpoint], "--subscribe EUR").next("published");
         heard["number"].as_u64().unwrap()
     };
     wakeful_testkit::wait_until("one record for two subscribers in a row", || {
@@ -216,14 +218,13 @@ fn a_late_subscriber_prints_the_retained_record_with_its_number() {
 
 #[test]
 fn with_once_a_subscriber_prints_the_present_state_of_all_publishers_and_exits() {
-    let start = |topic| {
-        Node::publisher(&format!("--publish {topic}=1 --numbered --retain-latest 4096 --transport direct"))
-    };
+    transport::pin(Transport::Direct);
+    let start = |topic| Node::publisher(&format!("--publish {topic}=1 --retain-latest 4096"));
     let publishers = ["EUR", "EGP"].map(start);
     for (_, endpoint) in &publishers {
-        Node::subscriber(&[endpoint], "--subscribe E --numbered").next("published");
+        Node::subscriber(&[endpoint], "").next("published");
     }
-    let mut once = Node::subscriber(&[&publishers[0].1, &publishers[1].1], "--subscribe E --numbered --once");
+    let mut once = Node::subscriber(&[&publishers[0].1, &publishers[1].1], "--once");
     assert!(once.end().success());
     for topic in ["EUR", "EGP"] {
         assert!(once.all("published").iter().any(|line| line["topic"] == topic));
@@ -233,10 +234,13 @@ fn with_once_a_subscriber_prints_the_present_state_of_all_publishers_and_exits()
 #[test]
 fn with_once_a_subscriber_fails_if_it_cannot_know_the_whole_state() {
     let (_publisher, on_libzmq) = Node::publisher("--numbered --transport libzmq");
-    for (endpoint, more, cause) in
-        [(on_libzmq, "", "direct transport"), (super::process::vacant(), "--for 1", "incomplete")]
-    {
-        let mut once = Node::subscriber(&[&endpoint], &format!("--subscribe E --numbered --once {more}"));
+    let (_other, classic) = Node::publisher("--classic");
+    for (endpoint, more, cause) in [
+        (on_libzmq, "--numbered", "direct transport"),
+        (classic, "--transport direct", "no --classic"),
+        (super::process::vacant(), "--transport direct --for 1", "incomplete"),
+    ] {
+        let mut once = Node::subscriber(&[&endpoint], &format!("--once {more}"));
         assert!(once.complaint().contains(cause));
         assert_eq!(once.end().code(), Some(1));
     }
@@ -270,13 +274,13 @@ fn with_once_a_subscriber_fails_behind_a_proxy() {
 
 #[test]
 fn the_drain_of_a_publisher_is_incomplete_if_its_subscriber_is_killed() {
-    for transport in ["direct", "libzmq"] {
-        let (mut publisher, at) = Node::publisher("--publish EUR=1 --every 1 --numbered --transport direct");
-        let mut subscriber =
-            Node::subscriber(&[&at], &format!("--subscribe E --numbered --transport {transport}"));
+    for (numbering, transport) in [("", "direct"), ("--numbered", "direct"), ("--numbered", "libzmq")] {
+        let (mut publisher, at) =
+            Node::publisher(&format!("--publish EUR=1 --every 1 {numbering} --transport direct"));
+        let mut subscriber = Node::subscriber(&[&at], &format!("{numbering} --transport {transport}"));
         subscriber.next("published");
         subscriber.signal(Signal::STOP);
-        let mut witness = Node::subscriber(&[&at], "--subscribe E --numbered");
+        let mut witness = Node::subscriber(&[&at], numbering);
         goes_on(&mut witness, 100);
         publisher.command("drain 30");
         publisher.snapshot();

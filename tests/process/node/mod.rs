@@ -15,6 +15,7 @@ mod first_steps;
 mod keys;
 mod kills;
 mod mesh;
+mod numbering;
 mod operators;
 mod output;
 pub mod process;
@@ -119,6 +120,19 @@ fn bad_flags_print_one_line_with_the_reason_and_exit_with_2() {
         ("publisher --channel c --bind tcp://127.0.0.1:0 --flood", "--publish"),
         ("subscriber --channel c", "--connect"),
         ("subscriber --channel c --connect tcp://127.0.0.1:1 --subscribe \x01ZLF1", "reserved"),
+        ("subscriber --channel c --connect tcp://127.0.0.1:1 --numbered --classic", "cannot be used with"),
+        (
+            "subscriber --channel c --connect tcp://127.0.0.1:1 --classic --publisher-channel d",
+            "cannot be used with",
+        ),
+        (
+            "subscriber --channel c --connect tcp://127.0.0.1:1 --once --classic",
+            "--once needs sequence numbers: leave out --classic",
+        ),
+        (
+            "subscriber --channel c --connect tcp://127.0.0.1:1 --once --transport libzmq",
+            "on libzmq set --numbered",
+        ),
         ("subscriber --channel c --connect tcp://127.0.0.1:1 --flood", "--publish"),
         ("subscriber --channel c --connect tcp://127.0.0.1:1 --connect tcp://127.0.0.1:1", "named twice"),
     ];

@@ -1,7 +1,7 @@
 //! Tests `request`, `ping`, secrets, sessions, gaps and full queues through the command.
 
 use rustix::process::Signal;
-use wakeful::{ChannelName, Publisher, host_fn};
+use wakeful::{ChannelName, Publisher, Transport, host_fn};
 use wakeful_testkit::Config;
 use wakeful_testkit::{transport, wait_until};
 
@@ -62,14 +62,14 @@ fn a_wrong_secret_is_reported_at_both_ends_until_the_server_accepts_it() {
 }
 
 #[test]
-fn a_mesh_and_a_numbered_channel_take_a_secret() {
+fn a_mesh_and_a_feed_take_a_secret() {
     let files = ["right", "wrong"].map(File::new);
     let lanes = "--bind-completion tcp://127.0.0.1:0";
     for (listener, dialler, event) in [
         (format!("mesh --mesh m --rid a {lanes}"), "mesh --mesh m --rid b", "ready"),
         (
-            "publisher --channel c --numbered --publish t=1 --every 20".into(),
-            "subscriber --channel c --numbered --subscribe t",
+            "publisher --channel c --publish t=1 --every 20".into(),
+            "subscriber --channel c --subscribe t",
             "published",
         ),
     ] {
@@ -96,14 +96,23 @@ fn commands_are_obeyed_after_bad_bytes_and_an_endless_line() {
 }
 
 #[test]
-fn a_numbered_subscriber_prints_what_it_missed_while_it_was_frozen() {
+fn a_subscriber_prints_what_it_missed_while_it_was_frozen() {
+    for (transport, flags) in [(Transport::Direct, "--transport direct"), (Transport::Libzmq, "--numbered")] {
+        prints_a_gap(transport, flags);
+    }
+}
+
+fn prints_a_gap(transport: Transport, flags: &str) {
     let folder = tempfile::tempdir().unwrap();
-    let at = format!("ipc://{}/p", folder.path().display());
-    let (mut engine, ticks) = (transport::engine(Config::default()), ChannelName::new("ticks").unwrap());
-    engine
-        .bind_publisher(Publisher::new(ticks.clone(), at.parse().unwrap()).numbered().queue_records_max(4))
-        .unwrap();
-    let mut node = Node::subscriber(&[&at], "--numbered --subscribe t");
+    let (at, ticks) = (format!("ipc://{}/p", folder.path().display()), ChannelName::new("ticks").unwrap());
+    let mut engine = transport::builder_on(transport, Config::default()).build().unwrap();
+    let publisher = Publisher::new(ticks.clone(), at.parse().unwrap());
+    let publisher = match transport {
+        Transport::Direct => publisher.queue_bytes_max(64 << 10),
+        _ => publisher.numbered().queue_records_max(4),
+    };
+    engine.bind_publisher(publisher).unwrap();
+    let mut node = Node::subscriber(&[&at], flags);
     let mut publish = |part: &[u8]| {
         engine.publish(&ticks, b"t", &[part]).unwrap();
         engine.turn(&mut host_fn(|_, _| {})).polled().unwrap();

@@ -1,4 +1,4 @@
-//! Tests `publish`, `ping --fanout`, and the hints of a subscriber.
+//! Tests `publish`, `ping --fanout`, and a subscriber at a wrong port.
 
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
@@ -132,19 +132,27 @@ fn publish_counts_only_subscribers_of_its_topic() {
 }
 
 #[test]
-fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
-    let (_publisher, at) = Node::publisher("--numbered");
-    let ready = Call::start(&format!("ping --fanout ticks --connect {at} --timeout 60000"), b"").succeeds();
-    assert_eq!(ready, format!("the publisher at {at} is ready\n").as_bytes());
-    let began = Instant::now();
-    times_out(&format!("ping --fanout nosuch --connect {at}"), "another channel");
-    assert!(began.elapsed() >= wakeful::CHECK_INTERVAL, "even the shortest timeout must cover a beacon");
+fn ping_finds_a_publisher_only_on_its_own_channel_unless_it_names_none() {
+    side_by_side(["--transport direct", "--numbered", "--numbered --transport libzmq"], |flags| {
+        let (_publisher, at) = Node::publisher(flags);
+        for channel in ["ticks", ""] {
+            let ping = Call::start(&format!("ping --fanout {channel} --connect {at} --timeout 60000"), b"");
+            assert_eq!(ping.succeeds(), format!("the publisher at {at} is ready\n").as_bytes());
+        }
+        let began = Instant::now();
+        times_out(
+            &format!("ping --fanout nosuch --connect {at}"),
+            "channelMismatch (it serves another channel)",
+        );
+        assert!(began.elapsed() >= wakeful::CHECK_INTERVAL, "even the shortest timeout must cover a beacon");
+    });
 }
 
 #[test]
 fn ping_finds_a_classic_publisher_by_its_beacon() {
     let mut publisher = Engine::new();
-    let at = publisher.engine.bind_publisher(Publisher::new("other".parse().unwrap(), any())).unwrap();
+    let at =
+        publisher.engine.bind_publisher(Publisher::new("other".parse().unwrap(), any()).classic()).unwrap();
     let mut ping = Call::start(&format!("ping --fanout ticks --connect {at} --timeout 60000"), b"");
     assert_eq!(publisher.engine.send_beacon(&"ticks".parse().unwrap()), Err(SendError::UnknownChannel));
     wait_until("the end of ping", || {
@@ -164,36 +172,13 @@ fn a_subscriber_at_the_port_of_a_server_says_so() {
 }
 
 #[test]
-fn a_subscriber_says_which_flag_it_lacks() {
-    let (_numbered, numbered) = Node::publisher("--numbered --publish t=1 --every 20");
-    let (_classic, classic) = Node::publisher("--publish t=1 --every 20");
-    assert!(Node::subscriber(&[&classic], "").complaint().contains("without --subscribe"));
-    assert!(
-        Node::subscriber(&[&classic], "--subscribe t --numbered")
-            .complaint()
-            .contains("leave out --numbered")
-    );
-    for (at, hints) in [(&numbered, &["add --numbered", "set `numbered` at both ends"][..]), (&classic, &[])]
-    {
-        let mut node = Node::subscriber(&[at], "--subscribe t");
-        (0..3).for_each(|_| drop(node.next("published")));
-        // The command's own hint and the engine's warning come in either order.
-        let said: String = hints.iter().map(|_| node.complaint()).collect();
-        assert!(hints.iter().all(|hint| said.contains(hint)), "{said}");
-        node.command("pause");
-        assert!(node.complaint().starts_with("pause"));
-    }
-}
-
-#[test]
 fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
-    side_by_side(["direct", "libzmq"], |transport| {
+    side_by_side(["--transport direct", "--numbered --transport libzmq"], |ends| {
         patiently(|millis| {
             let at = vacant();
-            let flags = format!("--bind {at} --topic t --numbered --transport {transport} --timeout 60000");
+            let flags = format!("--bind {at} --topic t {ends} --timeout 60000");
             let mut call = Call::start(&format!("publish --channel ticks {flags} --settle {millis} x"), b"");
-            let mut stray =
-                Node::start(&format!("subscriber --channel other --connect {at} --subscribe t --numbered"));
+            let mut stray = Node::start(&format!("subscriber --channel other --connect {at} {ends}"));
             let mut has_refused = || {
                 stray.catch_up();
                 stray.all("refused").iter().any(|line| line["reason"] == "channelMismatch")
@@ -203,7 +188,7 @@ fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
                 return Err("the stray subscriber has not refused in time".to_owned());
             }
             drop(stray);
-            let mut right = Node::subscriber(&[&at], "--subscribe t --numbered");
+            let mut right = Node::subscriber(&[&at], ends);
             wait_until("the end of publish", || !call.is_running());
             right.until(|seen| seen["sources"] == json!([]));
             if right.all("published").is_empty() {
@@ -217,17 +202,20 @@ fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
 }
 
 #[test]
-fn a_numbered_subscriber_does_not_count_for_a_classic_publish() {
-    side_by_side(["direct", "libzmq"], |transport| {
+fn a_subscriber_that_cannot_agree_on_numbering_does_not_count_for_publish() {
+    let cases = [
+        ("--classic", "--numbered"),
+        ("--transport libzmq", "--numbered"),
+        ("", "--numbered --transport libzmq"),
+        ("--numbered", "--classic"),
+    ];
+    side_by_side(cases, |(own, other)| {
         patiently(|millis| {
             let at = vacant();
-            let flags = format!(
-                "--bind {at} --topic t --transport {transport} --settle 60000 --timeout {}",
-                millis + 1_000
-            );
+            let flags = format!("--bind {at} --topic t {own} --settle 60000 --timeout {}", millis + 1_000);
             let call = Call::start(&format!("publish --channel ticks {flags} x"), b"");
-            let _numbered = Node::subscriber(&[&at], "--subscribe t --numbered");
-            call.says(&format!("nothing was published: 0 of 1 subscribers came to {at}; one hung up at once, so it may want --numbered"))
+            let _subscriber = Node::subscriber(&[&at], other);
+            call.says(&format!("nothing was published: 0 of 1 subscribers came to {at}; one hung up at once, so it may differ in --channel or --numbered"))
         });
     });
 }
