@@ -20,6 +20,7 @@ use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
+use crate::setup::Ends;
 
 const SOURCE: usize = 0;
 const SINK: usize = 1;
@@ -41,7 +42,7 @@ enum Case {
 #[derive(Debug)]
 struct Plan {
     case: Case,
-    is_numbered: bool,
+    ends: Ends,
     has_exact_end: bool,
     has_live_feed: bool,
     records: u32,
@@ -67,7 +68,7 @@ impl Plan {
             if has_exact_end { (SECOND, 400 * MILLI) } else { (40 * MILLI, 20 * MILLI) };
         Self {
             case,
-            is_numbered,
+            ends: Ends::draw(transport, is_numbered),
             has_exact_end,
             has_live_feed: case == Case::Subscriber && one_in(2),
             records: if one_in(2) { 300 } else { between(1, 300) as u32 },
@@ -156,10 +157,7 @@ impl Source<'_> {
         let node = scene.start(draw_budget());
         self.expected = node.promises.expected.clone();
         node.pace = (self.plan.source_pace, 0..u64::MAX);
-        let mut publisher = Publisher::new(channel(), bind(SOURCE, 5000));
-        if self.plan.is_numbered {
-            publisher = publisher.numbered();
-        }
+        let publisher = self.plan.ends.publisher.publisher(Publisher::new(channel(), bind(SOURCE, 5000)));
         match self.plan.case {
             Case::Server => {
                 node.engine.connect(Client::new(channel(), rid(SOURCE)).server(endpoint(SINK))).unwrap()
@@ -238,8 +236,7 @@ impl Sink<'_> {
         let subscriber = Subscriber::new(channel()).publisher(endpoint(SOURCE)).filter(b"");
         match self.plan.case {
             Case::Server => _ = engine.serve(Server::new(channel(), rid(SINK), bind(SINK, 5000))).unwrap(),
-            _ if self.plan.is_numbered => engine.subscribe(subscriber.numbered()).unwrap(),
-            _ => engine.subscribe(subscriber).unwrap(),
+            _ => engine.subscribe(self.plan.ends.subscriber.subscriber(subscriber)).unwrap(),
         }
     }
 }

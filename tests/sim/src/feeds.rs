@@ -1,4 +1,4 @@
-//! Plays a numbered feed on the direct transport, and crosses all calls that concern it: `publish` and `try_publish`,
+//! Plays a feed on the direct transport, and crosses all calls that concern it: `publish` and `try_publish`,
 //! overlapping filters, pauses, and `drain`, `relocate` and `resume` at either end. Every accepted record must arrive, or
 //! a sign must be given.
 //!
@@ -24,7 +24,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
-use crate::setup::Bound;
+use crate::setup::{Bound, Ends};
 
 const SOURCE: usize = 0;
 /// Every subscriber always wants the first two topics, on which `try_publish` is used. The others are for `publish`.
@@ -45,6 +45,7 @@ fn calls() -> ChannelName {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the choices are independent")]
 struct Plan {
+    ends: Ends,
     readers: usize,
     /// Whether the publisher requires a subscriber for each reader.
     requires_all: bool,
@@ -64,13 +65,13 @@ struct Plan {
 
 impl Plan {
     fn draw() -> Self {
-        let draw_bound = |records| Bound::draw_short(wakeful::Transport::Direct, records, 4 << 10, true);
         let plan = Self {
+            ends: Ends::draw(Transport::Direct, true),
             readers: between(1, 3).min(2) as usize,
             requires_all: !one_in(3),
             lossless: between(20, 600) as u32,
             burst_max: [0, 0, 2, 40][below(4) as usize],
-            bound: draw_bound([2, 8, 60][below(3) as usize]),
+            bound: Bound::draw_short(),
             record_bytes_max: [50, 2_000][below(2) as usize],
             latency: [200 * MICRO, 5 * MILLI, 80 * MILLI, 400 * MILLI][below(4) as usize],
             handler_time: if one_in(3) { 0 } else { below(3 * MILLI) },
@@ -84,7 +85,7 @@ impl Plan {
         // This flood never lets the queue empty, because the queue holds more than the socket.
         let flood = Self {
             burst_max: 40,
-            bound: draw_bound(60),
+            bound: Bound::Bytes(between(128 << 10, 256 << 10)),
             record_bytes_max: 2_000,
             handler_time: 3 * MILLI,
             ..plan

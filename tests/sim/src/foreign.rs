@@ -1,7 +1,7 @@
 //! The socket of a peer without an engine. It is a socket of libzmq, or speaks ZMTP on the simulated TCP if the engines
 //! of the run do.
 
-mod zmtp;
+pub mod zmtp;
 
 use wakeful::Transport;
 use zmq::{DEALER, DONTWAIT, Message, SNDMORE, SocketType};
@@ -20,7 +20,7 @@ impl Socket {
     /// Opens a DEALER, and begins to connect.
     pub fn dial(endpoint: &str) -> Self {
         if network::transport() == Transport::Direct {
-            return Self::Tcp(zmtp::Socket::dial(endpoint));
+            return Self::Tcp(zmtp::Socket::dial(DEALER, endpoint));
         }
         Self::open(DEALER, |socket| socket.connect(endpoint))
     }

@@ -71,6 +71,8 @@ pub struct Seen {
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
     pub is_numbered: bool,
+    /// Whether a reconnect brings this subscriber the retained records that it has already.
+    pub gets_retained_again: bool,
     pub is_retaining: bool,
     /// How many subscribers want each topic, if the engine tells.
     pub reach: [u64; TOPICS as usize],
@@ -392,7 +394,9 @@ impl Host for Seen {
                 self.note(format_args!("publisher lost {publisher}: {reason}"));
                 let from = node_at(publisher.endpoint());
                 self.early_gaps.range_mut((from, 0)..(from + 1, 0)).for_each(|(_, is_lost)| *is_lost = true);
-                ledger::with(|ledger| ledger.lose_publisher(self.number, from));
+                if self.gets_retained_again {
+                    ledger::with(|ledger| ledger.lose_publisher(self.number, from));
+                }
                 match self.publishers.remove(&from) {
                     Some(known) => {
                         self.publisher_lost(&known, reason);
@@ -405,7 +409,7 @@ impl Host for Seen {
                 self.note(format_args!("missed {missed} on topic {} of {publisher}", topic[0]));
                 self.missed(node_at(publisher.endpoint()), topic[0], missed);
             }
-            Event::Published { publisher, topic, parts, .. } => {
+            Event::Published { publisher, topic, parts, sequence: got, .. } => {
                 simulated::set_now(simulated::now() + self.style.cost);
                 self.refiltered.remove(&topic[0]);
                 if self.unfiltered.contains(&topic[0]) {
@@ -417,8 +421,8 @@ impl Host for Seen {
                 self.early_gaps.remove(&(from, topic[0]));
                 let (sequence, is_retained) =
                     ledger::with(|ledger| ledger.published(from, number?)).unwrap_or_default();
-                if outbox.sequence().map(|it| it.number) != sequence {
-                    self.fail(format!("record {sequence:?} of its topic has {:?}", outbox.sequence()));
+                if got.map(|it| it.number) != sequence || got != outbox.sequence() {
+                    self.fail(format!("record {sequence:?} of its topic has {got:?}"));
                 }
                 match (self.publishers.get_mut(&from), number) {
                     (Some(known), Some(number)) if is_retained || number > known.last_number => {

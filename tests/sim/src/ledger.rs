@@ -234,7 +234,7 @@ impl Ledger {
         *self.removals.entry((subscriber, topic)).or_default() += 1;
     }
 
-    /// Notes that a subscriber has lost a publisher.
+    /// Notes that a subscriber has lost a publisher, whose retained records it will get again.
     pub fn lose_publisher(&mut self, subscriber: usize, from: usize) {
         *self.losses.entry((subscriber, from)).or_default() += 1;
     }
@@ -275,11 +275,11 @@ impl Ledger {
         let Some(reader) = readers.get_mut(&to) else { return wrong("arrived at the wrong node") };
         let is_twice = reader.last.replace(place) == Some(place);
         // A retained record can follow the gap that has counted it. It comes twice only for a filter that is back, or after a
-        // reconnect on a classic channel.
-        if let Way::Topic { topic, is_numbered, is_retained: true, .. } = source.way
+        // reconnect of a subscriber that is not `numbered()`.
+        if let Way::Topic { topic, is_retained: true, .. } = source.way
             && (is_twice || place + 1 == reader.next)
         {
-            let losses = self.losses.get(&(to, from)).filter(|_| !is_numbered);
+            let losses = self.losses.get(&(to, from));
             let causes = self.removals.get(&(to, topic)).into_iter().chain(losses).sum();
             reader.repeats += u32::from(is_twice);
             return if reader.repeats > causes { wrong("was repeated without a cause") } else { Ok(()) };

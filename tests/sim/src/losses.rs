@@ -1,4 +1,4 @@
-//! Plays a numbered publisher whose queues overflow and are cut, while new topics keep appearing. Each record that it drops
+//! Plays a publisher whose queues overflow and are cut, while new topics keep appearing. Each record that it drops
 //! must be in a gap, also for a filter that was added late or has come back.
 //!
 //! A topic is a letter, which a filter selects, and a number. The topic 0 of each letter carries the flood.
@@ -19,7 +19,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
-use crate::setup::Bound;
+use crate::setup::{Bound, Ends};
 
 const SOURCE: usize = 0;
 const LETTERS: [u8; 3] = *b"abc";
@@ -32,6 +32,7 @@ type Topic = [u8; 3];
 
 #[derive(Debug)]
 struct Plan {
+    ends: Ends,
     readers: usize,
     bound: Bound,
     retains: bool,
@@ -46,8 +47,9 @@ impl Plan {
     fn draw() -> Self {
         let retains = one_in(3);
         Self {
+            ends: Ends::draw(Transport::Direct, true),
             readers: between(1, 5) as usize,
-            bound: Bound::draw_short(wakeful::Transport::Direct, [2, 20][below(2) as usize], 4 << 10, true),
+            bound: Bound::draw_short(),
             retains,
             forgets: retains && one_in(3),
             flood_bytes: [500, 3_000][below(2) as usize],
@@ -104,7 +106,8 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>) -> Self {
-        let publisher = plan.bound.apply(Publisher::new(channel(), bind(SOURCE, 5000)).numbered());
+        let publisher =
+            plan.bound.apply(plan.ends.publisher.publisher(Publisher::new(channel(), bind(SOURCE, 5000))));
         let node = scene.start(draw_budget());
         node.engine
             .bind_publisher(if plan.retains { publisher.retain_latest(1 << 30) } else { publisher })
@@ -199,7 +202,12 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>) -> Self {
         let letters = &LETTERS[..if one_in(3) { between(1, 2) as usize } else { 3 }];
-        let subscriber = Subscriber::new(channel()).numbered().report_caught_up().publisher(endpoint(SOURCE));
+        let subscriber = plan
+            .ends
+            .subscriber
+            .subscriber(Subscriber::new(channel()))
+            .report_caught_up()
+            .publisher(endpoint(SOURCE));
         let node = scene.start(draw_budget());
         node.engine.subscribe(letters.iter().fold(subscriber, |it, letter| it.filter(&[*letter]))).unwrap();
         node.pace = (if one_in(3) { 0 } else { below(100 * MILLI) }, SECOND..u64::MAX);
@@ -285,9 +293,9 @@ impl Host for Reader<'_> {
                 self.ledger.borrow_mut().ready_readers += 1;
             }
             Event::CaughtUp { filter: Some(filter), .. } => self.confirm(filter[0]),
-            Event::Published { topic, .. } => {
+            Event::Published { topic, sequence, .. } => {
                 let topic = topic.try_into().unwrap();
-                self.newest.insert(topic, outbox.sequence().unwrap().number);
+                self.newest.insert(topic, sequence.unwrap().number);
                 self.account(topic, 1);
             }
             Event::Gap { topic, missed, .. } => self.account(topic.try_into().unwrap(), missed),

@@ -14,6 +14,7 @@ mod late_turns;
 mod ledger;
 mod logger;
 mod losses;
+mod mixed;
 mod names;
 mod network;
 mod node;
@@ -69,6 +70,9 @@ struct Flags {
     /// Play engines on the direct transport.
     #[arg(long, conflicts_with = "sessions")]
     direct: bool,
+    /// Play only the scenes of feeds, on the direct transport.
+    #[arg(long, conflicts_with_all = ["sessions", "fuzz", "direct"])]
+    feeds: bool,
     /// Stop after the first failure.
     #[arg(long)]
     until_failure: bool,
@@ -91,7 +95,13 @@ fn main() -> ExitCode {
     }
     let mode = Mode { transport, is_fuzzing: flags.fuzz };
     let play = |seed, is_traced| {
-        if flags.sessions { sessions::run(seed, is_traced) } else { run::run(seed, is_traced, mode) }
+        if flags.sessions {
+            sessions::run(seed, is_traced)
+        } else if flags.feeds {
+            run::run_feed(seed)
+        } else {
+            run::run(seed, is_traced, mode)
+        }
     };
     let next = AtomicU64::new(flags.seed);
     let end = flags.seed + flags.seeds;

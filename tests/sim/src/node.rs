@@ -14,8 +14,7 @@ use crate::budget::Budget;
 use crate::host::{Drain, Role, Seen, Style};
 use crate::names::{channel, number_of};
 use crate::promises::{Promises, UNTIMED_MAX};
-use crate::setup::Bound;
-use crate::setup::Config;
+use crate::setup::{Bound, Config, Ends, Numbering};
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -48,6 +47,7 @@ pub struct Node {
     /// Whether the engine of a mesh node also has a server. Only guests dial that server.
     pub also_serves: bool,
     pub is_numbered: bool,
+    pub ends: Ends,
     /// Whether its publisher retains records, if it is on the direct transport.
     pub may_retain: bool,
     /// The length of a subscriber's queues, and the bound of a publisher's.
@@ -126,6 +126,7 @@ impl Node {
             is_described: false,
             also_serves: false,
             is_numbered: false,
+            ends: Ends::default(),
             may_retain: false,
             fanout_queue: 1_000,
             bound: Bound::Default,
@@ -206,6 +207,7 @@ impl Node {
             sent: self.life << 32,
             share: self.share(),
             is_numbered: self.is_numbered,
+            gets_retained_again: self.ends.subscriber != Numbering::Numbered,
             ..Seen::default()
         };
         logger::restart(self.number);

@@ -19,7 +19,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
-use crate::setup::{BATCH_BYTES, Bound, OVERHEAD_BYTES};
+use crate::setup::{BATCH_BYTES, Bound, Ends, OVERHEAD_BYTES, QUEUE_BYTES_MIN};
 
 const SOURCE: usize = 0;
 const READERS_MAX: usize = 3;
@@ -44,6 +44,7 @@ const PART_OVERHEAD_MAX: u64 = 9;
 #[derive(Debug)]
 struct Plan {
     is_numbered: bool,
+    ends: Ends,
     readers: usize,
     bytes_max: u64,
     /// Most records have up to `small_bytes`, and one in `large_one_in` has up to `large_bytes`.
@@ -56,10 +57,11 @@ struct Plan {
 impl Plan {
     fn draw() -> Self {
         let sizes = [(50, 100), (50, 100), (50, 3_000), (2_000, 3_000), (50, 30_000), (2_000, 70_000)];
-        let (is_numbered, (small_bytes, large_bytes)) = (one_in(2), sizes[below(6) as usize]);
-        let least = Bound::bytes_min(Self::stated_size(large_bytes), is_numbered);
+        let (is_numbered, (small_bytes, large_bytes)) = (!one_in(3), sizes[below(6) as usize]);
+        let least = QUEUE_BYTES_MIN.max(4 * Self::record_size(large_bytes));
         Self {
             is_numbered,
+            ends: Ends::draw(Transport::Direct, is_numbered),
             readers: between(1, READERS_MAX as u64) as usize,
             bytes_max: if one_in(3) { least } else { between(least, 400 << 10) },
             small_bytes,
@@ -69,8 +71,8 @@ impl Plan {
         }
     }
 
-    /// Returns the size to state for records with such a payload. It includes their topic and the lengths of their parts.
-    fn stated_size(payload_bytes: u64) -> u64 {
+    /// Returns the size of a record with such a payload, with its topic and the lengths of its parts.
+    fn record_size(payload_bytes: u64) -> u64 {
         payload_bytes + (2 << 10)
     }
 
@@ -207,10 +209,8 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>) -> Self {
-        let bound =
-            Bound::Bytes { bytes_max: plan.bytes_max, record_bytes_max: Plan::stated_size(plan.large_bytes) };
-        let publisher = bound.apply(Publisher::new(channel(), bind(SOURCE, 5000)));
-        let publisher = if plan.is_numbered { publisher.numbered() } else { publisher };
+        let publisher = Bound::Bytes(plan.bytes_max).apply(Publisher::new(channel(), bind(SOURCE, 5000)));
+        let publisher = plan.ends.publisher.publisher(publisher);
         scene.start(draw_budget()).engine.bind_publisher(publisher).unwrap();
         Self { plan, ledger, ends_at: None, acts_at: 0, credit: 0, tick_began: 0, is_accounted: false }
     }
@@ -299,7 +299,7 @@ impl<'a> Reader<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>, index: usize) -> Self {
         let subscriber = Subscriber::new(channel()).publisher(endpoint(SOURCE)).filter(b"");
         let node = scene.start(draw_budget());
-        node.engine.subscribe(if plan.is_numbered { subscriber.numbered() } else { subscriber }).unwrap();
+        node.engine.subscribe(plan.ends.subscriber.subscriber(subscriber)).unwrap();
         // A turn takes at most one buffer, so at this pace the reader would just keep up.
         let even_pace = FILL_TIME * BUFFER_BYTES / plan.bytes_max;
         node.pace = (if one_in(4) { 0 } else { below(5 * even_pace) }, SECOND..u64::MAX);

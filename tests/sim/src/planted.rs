@@ -30,6 +30,8 @@ pub fn play(name: &str, transport: Transport, first: u64, seeds: u64) -> io::Res
             simulated::set_planted(planted);
             if plant.name.starts_with("session-") {
                 sessions::run(seed, false).failure
+            } else if plant.name.starts_with("feed-") {
+                run::run_feed(seed).failure
             } else {
                 let transport = if plant.name.starts_with("direct-") { Transport::Direct } else { transport };
                 run::run(seed, false, Mode { transport, is_fuzzing: false }).failure

@@ -21,7 +21,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
-use crate::setup::Bound;
+use crate::setup::{Bound, Ends, QUEUE_BYTES_MIN};
 
 const SOURCE: usize = 0;
 const GROUPS: u8 = 4;
@@ -38,6 +38,7 @@ type Versions = BTreeMap<Topic, u32>;
 #[derive(Debug)]
 struct Plan {
     is_numbered: bool,
+    ends: Ends,
     /// Whether the publisher uses `try_publish`. It must then drop nothing.
     is_lossless: bool,
     has_feed: bool,
@@ -46,8 +47,6 @@ struct Plan {
     has_standbys: bool,
     keeps_latest: bool,
     topics_per_group: u8,
-    /// The length of a subscriber's short queue, and the bound of the publisher's.
-    queue: u32,
     bound: Bound,
     record_bytes_max: u64,
     latency: u64,
@@ -57,25 +56,17 @@ impl Plan {
     fn draw() -> Self {
         let is_lossless = one_in(5);
         let is_numbered = !one_in(4);
-        let (keeps_latest, queue) = (!is_lossless && one_in(3), [2, 8, 60][below(3) as usize]);
-        let bound = if keeps_latest {
-            Bound::Records(queue)
-        } else {
-            Bound::draw_short(wakeful::Transport::Direct, queue, 4 << 10, is_numbered)
-        };
-        // A bound in bytes holds a whole burst of small records.
-        let sizes = if bound.counts_bytes() { [1_500, 4_000] } else { [100, 1_500] };
         Self {
             is_numbered,
+            ends: Ends::draw(Transport::Direct, is_numbered),
             has_standbys: is_numbered && !is_lossless && one_in(3),
             is_lossless,
             has_feed: !is_lossless && one_in(4),
             has_resets: !is_lossless && one_in(4),
-            keeps_latest,
+            keeps_latest: !is_lossless && one_in(3),
             topics_per_group: between(25, 100) as u8,
-            queue,
-            bound,
-            record_bytes_max: sizes[below(2) as usize],
+            bound: Bound::draw_short(),
+            record_bytes_max: [100, 1_500, 4_000][below(3) as usize],
             latency: if one_in(2) { 200 * MICRO } else { between(MILLI, 30 * MILLI) },
         }
     }
@@ -141,9 +132,7 @@ impl<'a> Source<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, published: &'a RefCell<Versions>) -> Self {
         let mut publisher =
             plan.bound.apply(Publisher::new(channel(), bind(SOURCE, 5000)).retain_latest(1 << 30));
-        if plan.is_numbered {
-            publisher = publisher.numbered();
-        }
+        publisher = plan.ends.publisher.publisher(publisher);
         if plan.keeps_latest {
             publisher = publisher.keep_latest();
         }
@@ -222,16 +211,17 @@ struct Sink<'a> {
 impl<'a> Sink<'a> {
     fn start(scene: &mut Scene, node: usize, plan: &'a Plan, published: &'a RefCell<Versions>) -> Self {
         let filters = BTreeSet::from([FEED.to_vec(), plan.draw_filter(), plan.draw_filter()]);
-        let mut subscriber = plan.endpoints().fold(Subscriber::new(channel()), Subscriber::publisher);
+        let mut subscriber = plan
+            .endpoints()
+            .fold(plan.ends.subscriber.subscriber(Subscriber::new(channel())), Subscriber::publisher);
         subscriber = filters.iter().fold(subscriber, |subscriber, filter| subscriber.filter(filter));
         if plan.is_numbered {
-            subscriber = subscriber.numbered().report_caught_up();
+            subscriber = subscriber.report_caught_up();
         }
         let started = scene.start(draw_budget());
         if one_in(3) {
             started.promises.note_keep_latest();
-            subscriber =
-                subscriber.keep_latest().queue_records_max(if one_in(2) { plan.queue } else { 1_000 });
+            subscriber = subscriber.keep_latest().queue_bytes_max(QUEUE_BYTES_MIN << (8 * below(2)));
         }
         started.engine.subscribe(subscriber).unwrap();
         let rests_at = between(SECOND, plan.calm_at());

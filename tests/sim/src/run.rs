@@ -130,6 +130,19 @@ pub fn begin(seed: u64) {
     simulated::seed(seed);
 }
 
+/// Plays one of the scenes of feeds on the direct transport.
+pub fn run_feed(seed: u64) -> Outcome {
+    begin(seed);
+    match seed % 10 {
+        0..5 => crate::mixed::run(),
+        5 => crate::feeds::run(),
+        6 => crate::losses::run(),
+        7 => crate::retained::run(),
+        8 => crate::overflow::run(),
+        _ => crate::drains::run(Transport::Direct),
+    }
+}
+
 /// Plays the run of one seed.
 pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> Outcome {
     begin(seed);
@@ -141,6 +154,9 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
     }
     if seed % 20 == 3 && !is_fuzzing && transport == Transport::Direct {
         return crate::overflow::run();
+    }
+    if seed % 20 == 11 && !is_fuzzing && transport == Transport::Direct {
+        return crate::mixed::run();
     }
     if seed % 10 == 9 && !is_fuzzing {
         return crate::drains::run(transport);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{EngineBuilder, Publisher, Transport};
+use wakeful::{EngineBuilder, Publisher, Subscriber, Transport};
 
-use crate::run::draws::{between, one_in};
+use crate::run::draws::{below, between, one_in};
 
 /// The budget of a turn, unless one is set.
 pub const RECEIVING_TIME: Duration = Duration::from_millis(2);
@@ -14,10 +14,10 @@ pub const SEND_QUEUE_BYTES: u64 = 8 << 20;
 pub const WAIT_DIVISOR: u64 = 4;
 /// The least that a message counts in a queue of bytes, besides its own bytes.
 pub const OVERHEAD_BYTES: u64 = 256;
-/// The largest frame in which a numbered channel batches records.
+/// The largest frame in which a publisher batches the records of a topic.
 pub const BATCH_BYTES: u64 = 32 << 10;
-/// The least size that a publisher can state for its largest record.
-const RECORD_BYTES_MIN: u64 = 4 << 10;
+/// The lowest bound in bytes that a feed's queue takes.
+pub const QUEUE_BYTES_MIN: u64 = 16 << 10;
 
 /// The settings that runs vary, and that their checks need to know.
 #[derive(Debug, Clone, Copy)]
@@ -59,54 +59,90 @@ impl Config {
     }
 }
 
+/// The setting of one end of a feed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Numbering {
+    /// Nothing is set.
+    #[default]
+    Unset,
+    Numbered,
+    Classic,
+}
+
+impl Numbering {
+    pub fn publisher(self, publisher: Publisher) -> Publisher {
+        match self {
+            Self::Unset => publisher,
+            Self::Numbered => publisher.numbered(),
+            Self::Classic => publisher.classic(),
+        }
+    }
+
+    pub fn subscriber(self, subscriber: Subscriber) -> Subscriber {
+        match self {
+            Self::Unset => subscriber,
+            Self::Numbered => subscriber.numbered(),
+            Self::Classic => subscriber.classic(),
+        }
+    }
+}
+
+/// The settings of both ends of a feed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Ends {
+    pub publisher: Numbering,
+    pub subscriber: Numbering,
+}
+
+impl Ends {
+    /// Draws settings with which records get sequence numbers, or with which they get none. Mostly it sets as little as it can.
+    pub fn draw(transport: Transport, has_numbers: bool) -> Self {
+        use Numbering::{Classic, Numbered, Unset};
+        let (publisher, subscriber) = match (transport, has_numbers, below(10)) {
+            (Transport::Direct, true, 0..7) => (Unset, Unset),
+            (Transport::Direct, true, 7) => (Unset, Numbered),
+            (Transport::Direct, true, 8) => (Numbered, Unset),
+            (_, true, _) => (Numbered, Numbered),
+            (Transport::Direct, false, 0..4) => (Unset, Classic),
+            (Transport::Direct, false, 4..8) => (Classic, Unset),
+            (_, false, 8..) => (Classic, Classic),
+            (_, false, _) => (Unset, Unset),
+        };
+        Self { publisher, subscriber }
+    }
+}
+
 /// The bound of a publisher's queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
     /// The default, which holds a thousand records at least.
     Default,
+    /// Only libzmq counts records.
     Records(u32),
-    Bytes {
-        bytes_max: u64,
-        record_bytes_max: u64,
-    },
+    Bytes(u64),
 }
 
 impl Bound {
-    /// Draws a bound that bursts overflow. It is `records`, or on the direct transport mostly one in bytes.
-    pub fn draw_short(transport: Transport, records: u32, record_bytes_max: u64, is_numbered: bool) -> Self {
-        if transport != Transport::Direct || one_in(8) {
-            return Self::Records(records);
-        }
-        let least = Self::bytes_min(record_bytes_max, is_numbered);
-        let bytes_max = if one_in(2) { least } else { between(least, 2 * least) };
-        Self::Bytes { bytes_max, record_bytes_max }
+    /// Draws a bound for the direct transport that bursts overflow.
+    pub fn draw_short() -> Self {
+        Self::Bytes(if one_in(3) {
+            QUEUE_BYTES_MIN
+        } else {
+            between(QUEUE_BYTES_MIN, QUEUE_BYTES_MIN << between(1, 4))
+        })
     }
 
-    /// Returns the lowest bound in bytes that a publisher takes.
-    pub fn bytes_min(record_bytes_max: u64, is_numbered: bool) -> u64 {
-        4 * record_bytes_max.max(if is_numbered { BATCH_BYTES } else { RECORD_BYTES_MIN })
-    }
-
-    pub fn counts_bytes(self) -> bool {
-        matches!(self, Self::Bytes { .. })
-    }
-
-    /// Returns the stated length of a queue in messages. For a bound in bytes, those are empty ones.
+    /// Returns how many empty messages a bound in bytes holds.
     pub fn length(self) -> usize {
-        match self {
-            Self::Default => unreachable!("the length depends on the transport"),
-            Self::Records(records) => records as usize,
-            Self::Bytes { bytes_max, .. } => (bytes_max / OVERHEAD_BYTES) as usize,
-        }
+        let Self::Bytes(bytes_max) = self else { unreachable!("only the direct transport shows its queues") };
+        (bytes_max / OVERHEAD_BYTES) as usize
     }
 
     pub fn apply(self, publisher: Publisher) -> Publisher {
         match self {
             Self::Default => publisher,
             Self::Records(records) => publisher.queue_records_max(records),
-            Self::Bytes { bytes_max, record_bytes_max } => {
-                publisher.queue_bytes_max(bytes_max, record_bytes_max.max(RECORD_BYTES_MIN) as u32)
-            }
+            Self::Bytes(bytes_max) => publisher.queue_bytes_max(bytes_max),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 /// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
 /// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
-/// names begin with `session-`, and runs on the direct transport for those with `direct-`. Entries with one name
-/// are one fault.
+/// names begin with `session-`, runs on the direct transport for those with `direct-`, and the scenes of feeds for
+/// those with `feed-`. Entries with one name are one fault.
 pub struct Plant {
     pub name: &'static str,
     pub file: &'static str,
@@ -149,8 +149,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hidden-tail",
         file: "fanout/gaps.rs",
-        text: "topic.advance(Sighting::Count, count,",
-        by: "topic.advance(Sighting::Count, if PLANTED { 0 } else { count },",
+        text: "topic.advance(sighting, count, self.confirmed)",
+        by: "topic.advance(sighting, if PLANTED { 0 } else { count }, self.confirmed)",
     },
     // The rest of a batch is dropped at the end of its connection, without a gap.
     Plant {
@@ -310,96 +310,209 @@ pub const PLANTS: &[Plant] = &[
         text: "let records = subscriber.queue.abandon(",
         by: "let records = u64::from(!PLANTED) * subscriber.queue.abandon(",
     },
-    // A queue in bytes weighs its messages without their bytes.
+    // A queue weighs its messages without their bytes.
     Plant {
-        name: "direct-weightless-bytes",
+        name: "feed-weightless-bytes",
         file: "fanout/bound.rs",
-        text: "messages * OVERHEAD_BYTES + bytes,",
-        by: "messages * OVERHEAD_BYTES + if PLANTED { 0 } else { bytes },",
+        text: "messages * OVERHEAD_BYTES + bytes",
+        by: "messages * OVERHEAD_BYTES + if PLANTED { 0 } else { bytes }",
     },
+    Plant { name: "feed-weightless-bytes", file: "fanout/bound.rs", text: "const fn weigh", by: "fn weigh" },
     // It weighs them without their overhead.
     Plant {
-        name: "direct-weightless-messages",
+        name: "feed-weightless-messages",
         file: "fanout/store.rs",
-        text: "self.unit().weigh(1, self.bytes(key))",
-        by: "self.unit().weigh(usize::from(!PLANTED || self.unit() == Unit::Messages), self.bytes(key))",
+        text: "weigh(1, self.bytes(key))\n",
+        by: "weigh(usize::from(!PLANTED), self.bytes(key))\n",
     },
     // It drops records when it is half full.
     Plant {
-        name: "direct-hasty-drop",
+        name: "feed-hasty-drop",
         file: "fanout/queue.rs",
         text: "self.load(store) < weight_max.saturating_add(",
-        by: "self.load(store) < (weight_max >> u8::from(PLANTED && unit == Unit::Bytes)).saturating_add(",
+        by: "self.load(store) < (weight_max >> u8::from(PLANTED)).saturating_add(",
     },
     // It takes records again as soon as it is below its bound.
     Plant {
-        name: "direct-no-hysteresis",
+        name: "feed-no-hysteresis",
         file: "fanout/queue.rs",
-        text: "!self.is_dropping && is_below_bound()",
-        by: "(PLANTED || !self.is_dropping) && is_below_bound()",
+        text: "!self.is_dropping\n",
+        by: "(PLANTED || !self.is_dropping)\n",
     },
     // It goes on dropping until it is empty.
     Plant {
-        name: "direct-long-drop",
+        name: "feed-long-drop",
         file: "fanout/queue.rs",
         text: "self.load(store) <= store.bound.weight_max / 2",
         by: "self.load(store) <= if PLANTED { 0 } else { store.bound.weight_max / 2 }",
     },
     // It drops heartbeats with the records, so nothing reveals the losses of a quiet topic.
     Plant {
-        name: "direct-dropped-heartbeat",
+        name: "feed-dropped-heartbeat",
         file: "fanout/queue.rs",
-        text: "self.sums.controls < controls_max",
-        by: "!(PLANTED && self.is_dropping) && self.sums.controls < controls_max",
+        text: "self.entries.sums().controls < controls_max",
+        by: "!(PLANTED && self.is_dropping) && self.entries.sums().controls < controls_max",
     },
     // It counts only the drops that begin a stretch.
     Plant {
-        name: "direct-uncounted-stretch",
+        name: "feed-uncounted-stretch",
         file: "io/direct/publisher/sending.rs",
         text: "has_overflowed = true;",
         by: "dropped -= u64::from(records) * u64::from(PLANTED && has_overflowed); has_overflowed = true;",
     },
     // It drops the records of `try_publish` with the others.
     Plant {
-        name: "direct-dropped-lossless",
+        name: "feed-dropped-lossless",
         file: "fanout/queue.rs",
         text: "has_room || contents.is_lossless ||",
         by: "has_room || contents.is_lossless && !(PLANTED && self.is_dropping) ||",
     },
     // A queue names no topic that it drops.
     Plant {
-        name: "direct-no-names",
-        file: "io/direct/publisher.rs",
-        text: "(takes_names && ",
-        by: "(!PLANTED && takes_names && ",
+        name: "feed-no-names",
+        file: "io/direct/publisher/losses.rs",
+        text: "(!self.knows(name,",
+        by: "(!PLANTED && !self.knows(name,",
     },
     // It does not name a topic again behind a marker.
     Plant {
-        name: "direct-names-once",
+        name: "feed-names-once",
         file: "io/direct/publisher/markers.rs",
-        text: "*names = Names::default();",
-        by: "if !PLANTED { *names = Names::default(); }",
+        text: "(markers.last_serial, *knows_since) = (self.serial, self.serial);",
+        by: "if !PLANTED { (markers.last_serial, *knows_since) = (self.serial, self.serial); }",
     },
-    // A cut does not name a topic that was named for a later record.
+    // A cut names no topic.
     Plant {
-        name: "direct-late-name",
-        file: "fanout/names.rs",
-        text: "(1..=first).contains(named_at)",
-        by: "(1..=if PLANTED { u64::MAX } else { first }).contains(named_at)",
+        name: "feed-nameless-cut",
+        file: "io/direct/publisher/losses.rs",
+        text: "store.contents(key), version,",
+        by: "Contents { previous: if PLANTED { u64::MAX } else { store.contents(key).previous }, ..store.contents(key) }, version,",
     },
     // A cut forgets the retained topics whose newest record it drops.
     Plant {
-        name: "direct-cut-owes-nothing",
+        name: "feed-cut-owes-nothing",
         file: "io/direct/publisher/losses.rs",
         text: "store.version(key).filter(is_newest)",
         by: "store.version(key).filter(is_newest).filter(|_| !PLANTED)",
     },
     // It owes an older version in place of the newest.
     Plant {
-        name: "direct-cut-owes-stale",
+        name: "feed-cut-owes-stale",
         file: "io/direct/publisher/losses.rs",
-        text: "self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
-        by: "PLANTED || self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
+        text: "self.retained.as_ref().is_some_and(|it| it.records",
+        by: "PLANTED || self.retained.as_ref().is_some_and(|it| it.records",
+    },
+    // An agreed connection gets no counts after drops.
+    Plant {
+        name: "feed-no-recount",
+        file: "io/direct/publisher/losses.rs",
+        text: "self.recount.note_drop(place.topic);",
+        by: "if !PLANTED { self.recount.note_drop(place.topic); }",
+    },
+    // Its counts wait for an empty queue, which a flood never leaves.
+    Plant {
+        name: "feed-starved-recount",
+        file: "io/direct/publisher/publishing.rs",
+        text: "self.begin_recounts();",
+        by: "if !PLANTED { self.begin_recounts(); }",
+    },
+    // It gets the counts of all its topics after any drop.
+    Plant {
+        name: "feed-needless-counts",
+        file: "fanout/recount.rs",
+        text: "Pass { next_topic: 0, is_full: false }",
+        by: "Pass { next_topic: 0, is_full: PLANTED }",
+    },
+    // The stop notice overtakes the counts.
+    Plant {
+        name: "feed-stop-before-counts",
+        file: "io/direct/publisher/closing.rs",
+        text: "|| self.recount.is_owed()",
+        by: "|| !PLANTED && self.recount.is_owed()",
+    },
+    // A drain's marker overtakes the counts.
+    Plant {
+        name: "feed-marker-before-counts",
+        file: "io/direct/publisher/markers.rs",
+        text: "self.queue_counts_at_once(slot, &mut shared.pool);",
+        by: "if !PLANTED { self.queue_counts_at_once(slot, &mut shared.pool); }",
+    },
+    // A subscriber asks for no counts after a reconnect.
+    Plant {
+        name: "feed-no-counts-after-reconnect",
+        file: "fanout/feed.rs",
+        text: "previous != self.path &&",
+        by: "!PLANTED && previous != self.path &&",
+    },
+    // It asks for none when it takes a drain back.
+    Plant {
+        name: "feed-no-counts-after-resume",
+        file: "fanout/feed/draining.rs",
+        text: "let gets_counts = ",
+        by: "let gets_counts = PLANTED || ",
+    },
+    // It asks for counts on its first connection too.
+    Plant {
+        name: "feed-needless-request",
+        file: "fanout/feed.rs",
+        text: "self.lacks_counts = !gets_counts;\n            self.ask_for_new_marker(cx);\n        }",
+        by: "self.lacks_counts = !gets_counts; self.ask_for_new_marker(cx); } else if PLANTED && !gets_counts { self.ask_for_counts(cx); }",
+    },
+    // It does not learn from which index on the topics are new.
+    Plant {
+        name: "feed-ignored-announcement",
+        file: "fanout/gaps.rs",
+        text: "self.new_from.get_or_insert(unused);",
+        by: "if !PLANTED { self.new_from.get_or_insert(unused); }",
+    },
+    // A reconnect does not repeat the retained records that a default subscriber has.
+    Plant {
+        name: "feed-no-copies-after-reconnect",
+        file: "fanout/subscription.rs",
+        text: "run.topics.want_all_copies();",
+        by: "if !PLANTED { run.topics.want_all_copies(); }",
+    },
+    // The drop of an envelope without numbers counts as one record.
+    Plant {
+        name: "feed-uncounted-unnumbered",
+        file: "io/direct/publisher/losses.rs",
+        text: "Loss::Unnumbered { records: contents.records }",
+        by: "Loss::Unnumbered { records: if PLANTED { 1 } else { contents.records } }",
+    },
+    // A record that `keep_latest` replaces leaves no loss in the queue.
+    Plant {
+        name: "feed-silent-replacement",
+        file: "io/direct/publisher/sending.rs",
+        text: "if subscriber.format == Format::Agreed {",
+        by: "if !PLANTED && subscriber.format == Format::Agreed {",
+    },
+    // An envelope stays open across a change of filters.
+    Plant {
+        name: "direct-open-envelope",
+        file: "io/direct/publisher/subscriptions.rs",
+        text: "self.stagings[Form::Enveloped as usize].close_envelope();",
+        by: "if !PLANTED { self.stagings[Form::Enveloped as usize].close_envelope(); }",
+    },
+    // A record that joins an envelope does not reach the classic subscribers.
+    Plant {
+        name: "feed-joined-only",
+        file: "io/direct/publisher/publishing.rs",
+        text: "if self.connected[Form::Plain as usize] > 0",
+        by: "if !PLANTED && self.connected[Form::Plain as usize] > 0",
+    },
+    // A classic subscriber gets the envelopes that only others may get.
+    Plant {
+        name: "feed-leaked-envelope",
+        file: "io/direct/publisher/publishing.rs",
+        text: "if is_beacon { BOTH }",
+        by: "if is_beacon || PLANTED { BOTH }",
+    },
+    // A classic subscriber takes the envelopes of a numbered publisher for records.
+    Plant {
+        name: "feed-envelope-as-payload",
+        file: "fanout/feed.rs",
+        text: "if (is_first ||",
+        by: "if !PLANTED && (is_first ||",
     },
     // A server handles each request, however long it has waited.
     Plant {
@@ -571,10 +684,10 @@ pub const PLANTS: &[Plant] = &[
     },
     // A flood of `publish` leaves no room for `try_publish`.
     Plant {
-        name: "direct-no-reserve",
+        name: "feed-no-reserve",
         file: "fanout/queue/room.rs",
-        text: "(bound.weight_max / RESERVE_DIVISOR).max(1)",
-        by: "if PLANTED { 0 } else { (bound.weight_max / RESERVE_DIVISOR).max(1) }",
+        text: "bound.weight_max / RESERVE_DIVISOR",
+        by: "if PLANTED { 0 } else { bound.weight_max / RESERVE_DIVISOR }",
     },
     // A subscriber counts as a required one although its drain would not wait for the publisher.
     Plant {

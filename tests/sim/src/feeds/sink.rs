@@ -102,7 +102,8 @@ impl<'a> Sink<'a> {
     }
 
     fn subscribe(&mut self, engine: &mut Engine) {
-        let subscriber = Subscriber::new(channel()).numbered().publisher(endpoint(SOURCE));
+        let subscriber =
+            self.plan.ends.subscriber.subscriber(Subscriber::new(channel())).publisher(endpoint(SOURCE));
         let subscriber = if self.has_backpressure { subscriber.backpressure() } else { subscriber };
         engine.subscribe(self.filters.iter().fold(subscriber, |it, filter| it.filter(filter))).unwrap();
         let own = rid(1 + self.reader * LIVES + self.predecessors);
@@ -240,8 +241,8 @@ fn index_of(topic: &[u8]) -> usize {
 impl Host for Sink<'_> {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
-            Event::Published { topic, .. } => {
-                self.take_record(index_of(topic), outbox.sequence().unwrap().number)
+            Event::Published { topic, sequence, .. } => {
+                self.take_record(index_of(topic), sequence.unwrap().number)
             }
             Event::Gap { topic, missed, .. } => {
                 if let Some(seen) = &mut self.topics[index_of(topic)].seen {

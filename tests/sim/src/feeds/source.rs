@@ -32,8 +32,10 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(super) fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>) -> Self {
-        let publisher = Publisher::new(channel(), bind(SOURCE, 5000))
-            .numbered()
+        let publisher = plan
+            .ends
+            .publisher
+            .publisher(Publisher::new(channel(), bind(SOURCE, 5000)))
             .require_subscribers(if plan.requires_all { plan.readers as u32 } else { 0 });
         let node = scene.start(draw_budget());
         node.engine.bind_publisher(plan.bound.apply(publisher)).unwrap();

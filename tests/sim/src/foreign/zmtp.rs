@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use mio::net::{TcpListener, TcpStream};
 use tap::zmtp::{self, COMMAND, GREETING_BYTES, Item, LONG, MORE};
-use zmq::{DEALER, ROUTER, SocketType};
+use zmq::{ROUTER, SocketType};
 
 use super::Frames;
 use crate::run::draws::{below, one_in};
@@ -50,8 +50,8 @@ impl Socket {
         }
     }
 
-    pub fn dial(endpoint: &str) -> Self {
-        let mut socket = Self::new(DEALER, b"", None);
+    pub fn dial(kind: SocketType, endpoint: &str) -> Self {
+        let mut socket = Self::new(kind, b"", None);
         socket.add(TcpStream::connect(address(endpoint)).expect("this process has file descriptors"));
         socket
     }
@@ -83,6 +83,10 @@ impl Socket {
             output,
             sends_pings,
         });
+    }
+
+    pub fn has_links(&self) -> bool {
+        !self.links.is_empty()
     }
 
     pub fn receive(&mut self) -> Option<Frames> {

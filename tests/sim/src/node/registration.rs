@@ -97,15 +97,13 @@ impl Node {
                 self.seen.is_retaining = self.may_retain && engine.transport() == wakeful::Transport::Direct;
                 let publisher =
                     if self.seen.is_retaining { publisher.retain_latest(1 << 30) } else { publisher };
-                engine
-                    .bind_publisher(if self.is_numbered { publisher.numbered() } else { publisher })
-                    .map(drop)
+                engine.bind_publisher(self.ends.publisher.publisher(publisher)).map(drop)
             }
             Role::Subscriber { .. } => {
-                let mut subscriber = Subscriber::new(channel()).queue_records_max(self.fanout_queue);
+                let mut subscriber = self.ends.subscriber.subscriber(Subscriber::new(channel()));
                 subscriber = (0..TOPICS).fold(subscriber, |subscriber, topic| subscriber.filter(&[topic]));
-                if self.is_numbered {
-                    subscriber = subscriber.numbered();
+                if engine.transport() != wakeful::Transport::Direct {
+                    subscriber = subscriber.queue_records_max(self.fanout_queue);
                 }
                 ledger::with(|ledger| ledger.subscribe(self.number));
                 self.seen.unfiltered.clear();

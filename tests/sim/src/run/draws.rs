@@ -15,8 +15,7 @@ use crate::ledger::TOPICS;
 use crate::node::{MILLI, Node, SECOND, Sizes};
 use crate::payload::BYTES_MAX;
 use crate::plain_server::PLAIN_SERVER;
-use crate::setup::Bound;
-use crate::setup::Config;
+use crate::setup::{Bound, Config, Ends};
 
 pub const MICRO: u64 = 1_000;
 /// The longest time for which an I/O thread stands still.
@@ -262,14 +261,14 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
 }
 
 /// Gives a publisher queues that overflow. The least bound in bytes holds many small records, so its records grow.
-fn shorten_queues(publisher: &mut Node, transport: Transport, theme: Theme, is_numbered: bool) {
-    let usual = between(500, 6_000) as usize;
-    // A size is drawn around the usual one or near a threshold, and each part adds its length.
-    let record_bytes_max = usual.max(publisher.style.odd_bytes) * 5 / 4 + (2 << 10);
-    publisher.bound =
-        Bound::draw_short(transport, publisher.fanout_queue, record_bytes_max as u64, is_numbered);
-    if publisher.bound.counts_bytes() && theme != Theme::Surge {
-        publisher.style.bytes = usual;
+fn shorten_queues(publisher: &mut Node, transport: Transport, theme: Theme) {
+    if transport != Transport::Direct {
+        publisher.bound = Bound::Records(publisher.fanout_queue);
+        return;
+    }
+    publisher.bound = Bound::draw_short();
+    if theme != Theme::Surge {
+        publisher.style.bytes = between(500, 6_000) as usize;
     }
 }
 
@@ -279,6 +278,7 @@ pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
     // In a third of the fanout runs, the publishers send more than a subscriber can read (contract §4).
     let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(3);
     let is_numbered = matches!(roles[0], Role::Publisher) && (theme == Theme::Surge || one_in(2));
+    let ends = Ends::draw(transport, is_numbered);
     let number = |(number, role): (usize, Role)| {
         let mut style = adapt(draw_style(&role), &role, theme);
         if is_flooded {
@@ -304,11 +304,11 @@ pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
         if one_in(2) {
             node.fanout_queue = between(4, 16) as u32;
             if node.role == Role::Publisher {
-                shorten_queues(&mut node, transport, theme, is_numbered);
+                shorten_queues(&mut node, transport, theme);
             }
         }
         node.may_retain = node.role == Role::Publisher && one_in(3);
-        (node.is_described, node.is_numbered) = (is_described, is_numbered);
+        (node.is_described, node.is_numbered, node.ends) = (is_described, is_numbered, ends);
         (node.sizes, node.defers_flush) = (draw_sizes(), !one_in(3));
         node.budget = Budget::draw();
         node.budget.toll.fit(node.style.interval);

@@ -3,9 +3,11 @@
 //!
 //! * `evidence` follows what the processes learn of each other.
 //! * `departures` follows their payload.
+//! * `counts` follows the sequence numbers and counts of publishers.
 //! * `slots` checks that payload leaves a slot to a waiting ACK.
 //! * `stream` finds the records in the bytes of a connection.
 
+mod counts;
 mod departures;
 mod evidence;
 mod record;
@@ -16,6 +18,7 @@ pub mod zmtp;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use counts::Counts;
 pub use departures::Departures;
 pub use evidence::Evidence;
 pub use record::Gist;
@@ -52,6 +55,7 @@ pub struct Tap {
     /// The watched time of the running process. The driver sets it before each turn.
     pub watched: u64,
     pub departures: Departures,
+    pub counts: Counts,
     /// How often each process has dialled a listener, or was dialled.
     pub dials: BTreeMap<Process, u64>,
     evidence: BTreeMap<(Process, Process), Evidence>,
@@ -65,6 +69,8 @@ pub struct Tap {
     credited: BTreeSet<Process>,
     /// The ends that owe an ACK, and whether it has found no slot.
     owed_acks: BTreeMap<usize, bool>,
+    /// The sequence numbers that each end of a publisher has written.
+    numbers: BTreeMap<usize, counts::Numbers>,
     /// The bytes that each end writes.
     streams: BTreeMap<usize, stream::Stream>,
     /// Probes and calls that an engine has read from a socket, and may not have looked at.

@@ -85,7 +85,7 @@ pub(crate) fn cut(bytes: &[u8]) -> Option<(&[u8], usize, &[u8])> {
 }
 
 /// Returns the head of each packed record, and the bytes of its parts.
-fn records_in(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(crate) fn records_in(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let (head, bytes, parts) = cut(rest)?;
         rest = &parts[bytes..];

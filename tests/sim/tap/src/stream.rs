@@ -60,6 +60,7 @@ impl Tap {
         while let Some((item, bytes)) = zmtp::next(&stream.unparsed[used..]) {
             used += bytes;
             *self.departures.subscribed.entry(end.peer).or_default() += subscribed_in(&item);
+            self.follow_counts(end, &item, stream.is_published);
             let (until, record) = match item {
                 Item::Message(record) => (stream.parsed + used, record),
                 Item::Command(body) => {
