@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         if flags.sessions {
             sessions::run(seed, is_traced)
         } else if flags.feeds {
-            run::run_feed(seed)
+            run::run_feed(seed, is_traced)
         } else {
             run::run(seed, is_traced, mode)
         }

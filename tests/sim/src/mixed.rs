@@ -8,6 +8,8 @@ mod reader;
 mod source;
 
 use std::cell::RefCell;
+use std::fmt::Arguments;
+use std::simulated;
 
 use mio::tcp;
 use wakeful::Transport;
@@ -144,9 +146,25 @@ impl Ledger {
     }
 }
 
+std::thread_local! {
+    static TRACE: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// Adds a line to the trace, if the run has one.
+fn note(node: usize, what: Arguments<'_>) {
+    TRACE.with_borrow_mut(|trace| {
+        if let Some(lines) = trace {
+            lines.push(format!("{:.6} node {node}: {what}", simulated::now() as f64 / 1e9));
+        }
+    });
+}
+
 /// Plays the run of the present seed.
-pub fn run() -> Outcome {
-    Outcome::of_scene(&Plan::draw(), play)
+pub fn run(is_traced: bool) -> Outcome {
+    TRACE.set(is_traced.then(Vec::new));
+    let mut outcome = Outcome::of_scene(&Plan::draw(), play);
+    outcome.trace.splice(..0, TRACE.take().unwrap_or_default());
+    outcome
 }
 
 fn play(plan: &Plan) {

@@ -31,7 +31,7 @@ pub fn play(name: &str, transport: Transport, first: u64, seeds: u64) -> io::Res
             if plant.name.starts_with("session-") {
                 sessions::run(seed, false).failure
             } else if plant.name.starts_with("feed-") {
-                run::run_feed(seed).failure
+                run::run_feed(seed, false).failure
             } else {
                 let transport = if plant.name.starts_with("direct-") { Transport::Direct } else { transport };
                 run::run(seed, false, Mode { transport, is_fuzzing: false }).failure

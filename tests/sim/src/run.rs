@@ -131,10 +131,10 @@ pub fn begin(seed: u64) {
 }
 
 /// Plays one of the scenes of feeds on the direct transport.
-pub fn run_feed(seed: u64) -> Outcome {
+pub fn run_feed(seed: u64, is_traced: bool) -> Outcome {
     begin(seed);
     match seed % 10 {
-        0..5 => crate::mixed::run(),
+        0..5 => crate::mixed::run(is_traced),
         5 => crate::feeds::run(),
         6 => crate::losses::run(),
         7 => crate::retained::run(),
@@ -156,7 +156,7 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
         return crate::overflow::run();
     }
     if seed % 20 == 11 && !is_fuzzing && transport == Transport::Direct {
-        return crate::mixed::run();
+        return crate::mixed::run(is_traced);
     }
     if seed % 10 == 9 && !is_fuzzing {
         return crate::drains::run(transport);

@@ -2,6 +2,7 @@
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
+use std::fmt::Arguments;
 use std::simulated;
 use std::time::Instant;
 
@@ -87,6 +88,10 @@ impl<'a> Reader<'a> {
         RefMut::map(self.ledger.borrow_mut(), |ledger| &mut ledger.books[self.index])
     }
 
+    fn note(&self, what: Arguments<'_>) {
+        super::note(self.index + 1, what);
+    }
+
     fn subscribe(&mut self, engine: &mut Engine) {
         let (numbering, keeps_latest) = self.plan.readers[self.index];
         let letters = &LETTERS[..between(1, LETTERS.len() as u64) as usize];
@@ -95,12 +100,14 @@ impl<'a> Reader<'a> {
         let subscriber = if keeps_latest { subscriber.keep_latest() } else { subscriber };
         engine.subscribe(letters.iter().fold(subscriber, |it, letter| it.filter(&[*letter]))).unwrap();
         self.book().subscribe(letters);
+ self.note(format_args!("subscribes to {letters:?}"));
         (self.life, self.known_run, self.requested_at) = (Life::Serving, None, None);
     }
 
     fn unregister(&mut self, engine: &mut Engine) {
         engine.unregister(&Registration::Subscriber(channel())).unwrap();
         self.life = Life::Unregistered;
+ self.note(format_args!("unregisters"));
     }
 
     fn toggle_filter(&mut self, engine: &mut Engine) {
@@ -112,6 +119,7 @@ impl<'a> Reader<'a> {
             engine.add_filter(&channel(), &[letter]).unwrap();
             book.add_filter(letter, false);
         }
+ self.note(format_args!("wants {letter}: {}", book.has_filter(letter)));
         self.note_command();
     }
 
@@ -126,12 +134,14 @@ impl<'a> Reader<'a> {
 
     fn drain(&mut self, engine: &mut Engine) {
         engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
+self.note(format_args!("drains"));
         let counts = self.book().begin_drain();
         (self.life, self.has_drained) = (Life::Draining(self.has_caught_up.then_some(counts)), true);
     }
 
     fn resume(&mut self, engine: &mut Engine) {
         engine.resume_registration(&Registration::Subscriber(channel())).unwrap();
+self.note(format_args!("resumes"));
         self.book().resume();
         self.note_request();
         self.life = Life::Serving;
@@ -142,6 +152,7 @@ impl<'a> Reader<'a> {
         if now >= self.freezes_at.max(self.commands_until) {
             let time = between(SECOND, 6 * SECOND);
             self.freezes_at = now + time + between(SECOND, BUSY_UNTIL);
+self.note(format_args!("stands still"));
             return simulated::set_now(now + time);
         }
         match below(200) {
@@ -154,7 +165,8 @@ impl<'a> Reader<'a> {
     }
 
     fn lose_publisher(&mut self, reason: LostReason) {
-        let (stops_at, mut book) = (self.ledger.borrow().stops_at, self.book());
+        let stops_at = self.ledger.borrow().stops_at;
+        let mut book = self.book();
         let has_cause = match reason {
             LostReason::Orderly => book.reports_gaps && stops_at.is_some(),
             LostReason::Transport => self.plan.has_resets || stops_at.is_some(),
@@ -178,6 +190,13 @@ impl<'a> Reader<'a> {
 
 impl Host for Reader<'_> {
     fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
+        match event {
+            Event::Published { topic, sequence, .. } => {
+                self.note(format_args!("record {:?} of {:?}", sequence.map(|it| it.number), topic.get(..3)));
+            }
+            Event::Gap { topic, missed, .. } => self.note(format_args!("gap of {missed} in {:?}", topic.get(..3))),
+            _ => self.note(format_args!("{event:?}")),
+        }
         match event {
             Event::PublisherReady { publisher } => {
                 assert_eq!(publisher.reports_gaps(), self.book().reports_gaps);
