@@ -176,7 +176,7 @@ pub fn records(all: &[Process]) -> Outcome {
                 line.words
             );
         }
-        if has_sessions(all) || process.flag("--numbered") == Some("1") {
+        if has_sessions(all) || is_fanout {
             gaps(all, process)?;
         }
     }
@@ -228,7 +228,12 @@ fn confirmations(all: &[Process], is_calm: bool) -> Outcome {
     Ok(())
 }
 
-/// Between two records of a numbered topic or a session's messages, each one is delivered or reported as missed. A
+/// Returns whether the records between these two have sequence numbers, by a setting or by agreement.
+fn has_numbers(publisher: &Process, subscriber: &Process) -> bool {
+    publisher.flag("--numbered") == Some("1") || publisher.is_direct() && subscriber.is_direct()
+}
+
+/// Between two records of a topic with numbers or a session's messages, each one is delivered or reported as missed. A
 /// session's closing notice follows all of them.
 fn gaps(all: &[Process], process: &Process) -> Outcome {
     // For each id: its place in its stream, and the stream.
@@ -262,10 +267,11 @@ fn gaps(all: &[Process], process: &Process) -> Outcome {
             let (key, id) = ((&line.words[by], line.words[STREAM].as_str()), line.number(ID));
             if line.is("gap") || id == 0 {
                 streams.entry(key).and_modify(|(_, place)| *place += if line.is("gap") { id } else { 1 });
-            } else if let Some(&(_, place)) = places.get(&id) {
+            } else if let Some(&((sender, ..), place)) = places.get(&id) {
                 let before = streams.insert(key, (id, place));
                 if let Some((last, due)) =
                     before.filter(|(last, _)| last / u64::from(IDS) == id / u64::from(IDS))
+                    && (has_sessions(all) || has_numbers(&all[sender], process))
                 {
                     let name = &process.name;
                     ensure!(

@@ -15,6 +15,8 @@ use wakeful_testkit::Dice;
 pub const NAME: &str = "torture.test";
 /// Subscribers have no filter for the last one.
 pub const TOPICS: [&str; 3] = ["a", "b", "unwanted"];
+/// The queues of the direct transport count bytes. They get this many for each of `--queue-records`.
+pub const QUEUED_RECORD_BYTES: u64 = 20_000;
 
 /// Each of these is left at its default two times in three.
 const CHOICES: [(&str, &[u32]); 17] = [
@@ -93,7 +95,6 @@ pub fn engine() -> Engine {
         window_bytes_max: option("--window-bytes"),
         window_budget_bytes: option("--window-budget-bytes"),
         queue_frames_max: option("--queue-frames"),
-        published_records_max: option("--queue-records"),
         share_bytes_max: option("--share-bytes"),
         share_time_max: micros("--share-us"),
         receiving_time_max: micros("--receiving-us"),
@@ -129,9 +130,15 @@ pub fn register(engine: &mut Engine) -> Result<(), RegisterError> {
         };
     }
     macro_rules! fanout {
-        ($end:expr) => {
-            if is_on("--numbered") { guarded!($end).numbered() } else { guarded!($end) }
-        };
+        ($end:expr) => {{
+            let end = if is_on("--numbered") { guarded!($end).numbered() } else { guarded!($end) };
+            let records: Option<u32> = option("--queue-records");
+            if is_on("--direct") {
+                set!(end, queue_bytes_max: records.map(|records| u64::from(records) * QUEUED_RECORD_BYTES))
+            } else {
+                set!(end, queue_records_max: records)
+            }
+        }};
     }
     macro_rules! session {
         ($end:expr) => {

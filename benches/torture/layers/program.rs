@@ -38,7 +38,8 @@ pub fn play(numbers: &str) -> ! {
     if dice.roll(2) == 0 {
         server = server.skip_expired_requests().request_wait_max(ms(20));
     }
-    let publisher = Publisher::new(format!("p{seat}").parse().unwrap(), any()).numbered().keep_latest();
+    let publisher = Publisher::new(format!("p{seat}").parse().unwrap(), any()).keep_latest();
+    let publisher = if is_numbered(seat) { publisher.numbered() } else { publisher };
     println!("{} {}", engine.serve(server).unwrap(), engine.bind_publisher(publisher).unwrap());
     let line = io::stdin().lines().next().unwrap().unwrap();
     let endpoints: Vec<Endpoint> = line.split(' ').map(|text| text.parse().unwrap()).collect();
@@ -46,7 +47,8 @@ pub fn play(numbers: &str) -> ! {
         engine
             .connect(Client::new(channel(other), rid(&format!("seat{seat}"))).server(pair[0].clone()))
             .unwrap();
-        let subscriber = Subscriber::new(format!("p{other}").parse().unwrap()).numbered().keep_latest();
+        let subscriber = Subscriber::new(format!("p{other}").parse().unwrap()).keep_latest();
+        let subscriber = if is_numbered(other) { subscriber.numbered() } else { subscriber };
         engine.subscribe(subscriber.filter(b"").publisher(pair[1].clone())).unwrap();
     }
     let mut runtime =
@@ -151,6 +153,11 @@ async fn publish(handle: Handle, seat: usize, end: Instant) {
             .unwrap();
         sleep(ms(1)).await;
     }
+}
+
+/// Returns whether both ends of a seat's feed are numbered. Otherwise they set nothing.
+fn is_numbered(seat: usize) -> bool {
+    seat == 1
 }
 
 async fn watch(handle: Handle, seat: usize) {

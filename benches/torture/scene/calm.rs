@@ -3,6 +3,7 @@
 use super::{Scene, TICK_MS};
 use crate::judge::{self, Outcome, ensure};
 use crate::process::{Process, now};
+use crate::settings::QUEUED_RECORD_BYTES;
 
 /// A wait is a hang after so many ticks in which no record arrived. That is twice the engine's longest time-out. A
 /// starved driver has fewer ticks, and so more patience.
@@ -71,7 +72,7 @@ impl Scene {
             self.settle("turns 1", true)?;
         }
         // This is more than the first window.
-        let (burst, began) = (self.lossless(8), now() + 1);
+        let (burst, began) = (self.lossless(8, 100_000), now() + 1);
         self.sleep(2)?;
         self.settle(&format!("send {burst} 100000"), true)?;
         self.await_that("a loss", |scene| judge::all_since(&scene.processes, began))?;
@@ -83,11 +84,15 @@ impl Scene {
     }
 
     /// A subscriber that has caught up loses nothing of a burst that fits the publisher's queue.
-    fn lossless(&self, records: u64) -> u64 {
+    fn lossless(&self, records: u64, bytes: u64) -> u64 {
+        let room = |process: &Process| {
+            let length: u64 = process.flag("--queue-records")?.parse().ok()?;
+            // An empty queue takes one record of any size. The lengths of a record's parts count too.
+            let in_bytes = (length * QUEUED_RECORD_BYTES / 2 / (bytes + (2 << 10))).max(1);
+            Some(if process.is_direct() { in_bytes } else { length })
+        };
         let publishers = self.present().filter(|(seat, _)| seat.role == "publisher");
-        publishers
-            .filter_map(|(_, process)| process.flag("--queue-records")?.parse().ok())
-            .fold(records, u64::min)
+        publishers.filter_map(|(_, process)| room(process)).fold(records, u64::min)
     }
 
     /// Publishes marks until all subscribers have the last one.
@@ -117,7 +122,7 @@ impl Scene {
         let (other, ms) = (self.dice.index(self.seats.len()), self.ms(&[0, 300, 1200]));
         let (count, bytes) = self.pick(&[(300, 3000), (100, 40_000), (10, 1 << 20)]);
         let count = self.until.map_or(1, |_| count);
-        let (burst, began) = (format!("send {} {bytes}", self.lossless(count)), now());
+        let (burst, began) = (format!("send {} {bytes}", self.lossless(count, bytes)), now());
         self.at(other).freeze(ms);
         self.tell_all(&burst);
         self.at(seat).tell("turns 3; drain 600000");

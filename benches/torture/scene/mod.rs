@@ -46,6 +46,8 @@ pub struct Scene {
     /// `None` in a brief scene.
     until: Option<Instant>,
     is_under_tls: bool,
+    /// Whether all ends of a feed are on the direct transport, and set nothing.
+    is_agreed: bool,
     has_rings: bool,
     seats: Vec<Seat>,
     processes: Vec<Process>,
@@ -93,7 +95,9 @@ impl Scene {
         if scheme == "rings" {
             share("--shared-memory-bytes", &dice.pick(&[20 << 20, 1 << 30, 1 << 30]).unwrap());
         }
-        share("--numbered", &u8::from(seed % 5 == 3));
+        // In the other scenes of fanout, two ends agree on numbering if both happen to be on the direct transport.
+        let (is_numbered, is_agreed) = (seed % 10 == 3, seed % 10 == 8);
+        share("--numbered", &u8::from(is_numbered));
         share("--retry-ms", &until.map_or(100, |_| dice.pick(&[100, 500, 500, 5000]).unwrap()));
 
         let listeners =
@@ -137,6 +141,7 @@ impl Scene {
             dice,
             until,
             is_under_tls,
+            is_agreed,
             has_rings: scheme == "rings",
             seats,
             processes: Vec::new(),
@@ -200,6 +205,7 @@ impl Scene {
         let seed = (self.seed * 1000 + seat.runs) * 10 + at as u64;
         let mut dice = dice(seed);
         let is_direct = dice.roll(2) == 0
+            || self.is_agreed
             || self.has_rings && dice.roll(4) > 0
             || self.is_under_tls && !matches!(seat.role, "listener" | "dialler");
         let own = ["--seed".into(), seed.to_string(), "--direct".into(), u8::from(is_direct).to_string()];

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use crate::emitted;
-use wakeful::internal::parsers::numbered::{self, Content, STATUS_TOPIC, Source};
+use wakeful::internal::parsers::numbered::{self, ChangedCount, Content, STATUS_TOPIC, Source};
 use wakeful::internal::parsers::session::{self, CloseReason, Kind, Packet};
 use wakeful::internal::parsers::{
     BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, batch, classify, owned_packet,
@@ -23,6 +23,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
         emitted(|out| session::emit_closing(CloseReason::Drain, "bye", out)),
         emitted(|out| source.emit_counts(0, &[1, 2], out)),
         emitted(|out| source.emit_stopped(out)),
+        emitted(|out| source.emit_missed(3, out)),
+        emitted(|out| {
+            source.begin_changed(out);
+            ChangedCount { topic: 4, count: 5 }.emit(out);
+        }),
+        emitted(|out| {
+            source.begin_at(None, out);
+            batch::put(out, b"", &[b"one", b"two"]);
+        }),
         emitted(|out| {
             source.begin_records(0, 1, out);
             batch::put(out, b"", &[b"one", b"two"]);
@@ -39,6 +48,7 @@ pub fn check(bytes: &[u8]) {
         assert_eq!(serde_json::from_slice::<serde_json::Value>(&error).unwrap()["message"], message);
     }
     envelope(b"topic", bytes);
+    envelope(&[7; 256], bytes);
     envelope(&STATUS_TOPIC, bytes);
     assert_eq!(classify(&RESERVED_TOPIC, 2, Some(bytes)) == FanoutRecord::Beacon, bytes == BEACON_PAYLOAD);
 }
@@ -62,34 +72,47 @@ fn frame(bytes: &[u8]) {
     assert_eq!(before, after);
 }
 
-fn envelope(topic: &[u8], bytes: &[u8]) {
-    let Ok((source, content)) = numbered::parse(topic, bytes, BYTES_MAX as usize) else { return };
+fn envelope(name: &[u8], bytes: &[u8]) {
+    let Ok((source, content)) = numbered::parse(name, bytes, BYTES_MAX as usize) else { return };
     let mut again = Vec::new();
+    let copy_records = |count, again: &mut Vec<u8>| {
+        let from = again.len();
+        for _ in 0..count {
+            let parts: Vec<_> = batch::cut(bytes, again.len()).unwrap().each_part().collect();
+            batch::put(again, b"", &parts);
+        }
+        assert_eq!(again[from..], bytes[from..]);
+    };
     match content {
         Content::Records { topic, first, count } => {
-            assert!(first.checked_add(count.into()).is_some());
+            assert!(first.checked_add(count.into()).is_some() && name.len() <= numbered::TOPIC_BYTES_MAX);
             source.begin_records(topic, first, &mut again);
-            for _ in 0..count {
-                let parts: Vec<_> = batch::cut(bytes, again.len()).unwrap().each_part().collect();
-                batch::put(&mut again, b"", &parts);
-            }
+            copy_records(count, &mut again);
+        }
+        Content::Unnumbered { count } => {
+            source.begin_at(None, &mut again);
+            copy_records(count, &mut again);
         }
         Content::Counts { topic, counts } => {
             let counts: Vec<_> =
                 counts.chunks(8).map(|it| u64::from_be_bytes(it.try_into().unwrap())).collect();
             source.emit_counts(topic, &counts, &mut again);
         }
+        Content::Changed(counts) => {
+            source.begin_changed(&mut again);
+            counts.iter().for_each(|count| ChangedCount::of(*count).emit(&mut again));
+        }
+        Content::Missed(records) => source.emit_missed(records, &mut again),
         Content::Marker(marker) => source.emit_marker(marker, &mut again),
-        // A reader ignores the topic's number in these two.
         Content::Dropped(list) => {
             source.begin_dropped(&mut again);
             list.for_each(|dropped| dropped.emit(&mut again));
-            return assert_eq!(numbered::parse(topic, &again, 0), Ok((source, content)));
         }
-        Content::Stopped => {
-            source.emit_stopped(&mut again);
-            return assert_eq!(numbered::parse(topic, &again, 0), Ok((source, content)));
-        }
+        Content::Stopped => source.emit_stopped(&mut again),
     }
-    assert_eq!(again, bytes);
+    assert_eq!((numbered::parse(name, &again, 0), again.len()), (Ok((source, content)), bytes.len()));
+    // A reader ignores the topic's index in the other kinds.
+    if matches!(content, Content::Records { .. } | Content::Counts { .. } | Content::Marker(_)) {
+        assert_eq!(again, bytes);
+    }
 }

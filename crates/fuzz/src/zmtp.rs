@@ -1,6 +1,7 @@
 //! ZMTP, as the direct transport reads it: a greeting, and then a stream of commands and messages.
 
 use crate::emitted;
+use wakeful::internal::parsers::agreement::Numbering;
 use wakeful::internal::zmtp::{
     self, Command, Decoded, Decoder, Fault, Greeting, Mechanism, Metadata, SocketType,
 };
@@ -11,6 +12,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let metadata = Metadata::of(SocketType::Router, b"A");
     let commands = [
         Command::Ready(metadata),
+        Command::Ready(Metadata { numbering: Numbering::Always, ..Metadata::of(SocketType::Pub, b"") }),
+        Command::Ready(Metadata {
+            numbering: Numbering::ByAgreement,
+            takes_names: true,
+            ..Metadata::of(SocketType::Sub, b"")
+        }),
         Command::Initiate(metadata),
         Command::Hello { user: b"user", password: b"password" },
         Command::Welcome,

@@ -96,9 +96,7 @@ impl Run {
         if settings.is_fanout {
             let subscriber = Subscriber::new(channel()).publisher(dial).filter(b"t");
             engines[0].bind_publisher(settings.publisher(Publisher::new(channel(), bind))).unwrap();
-            engines[1]
-                .subscribe(if settings.is_numbered { subscriber.numbered() } else { subscriber })
-                .unwrap();
+            engines[1].subscribe(settings.subscriber(subscriber)).unwrap();
         } else {
             let client = Client::new(channel(), Rid::new("client").unwrap()).server(dial);
             engines[0].serve(Server::new(channel(), Rid::new("server").unwrap(), bind)).unwrap();
@@ -153,7 +151,6 @@ impl Run {
 
     /// Sends a record of this size. `shape` chooses the number of its parts, and whether it is a request.
     fn send(&mut self, bytes: usize, shape: u8) {
-        let bytes = bytes.min(self.settings.payload_bytes_max());
         if self.bytes + bytes > BYTES_MAX || self.records == RECORDS_MAX {
             return;
         }
@@ -162,7 +159,7 @@ impl Run {
             (&TEXT[self.records..][..bytes], [1, 1, 1, 1, 2, 3, 9, 254][usize::from(shape % 8)]);
         let record = Vec::from_iter((0..count).map(|at| &text[at * bytes / count..(at + 1) * bytes / count]));
         let sent = match (&self.filters, shape) {
-            (Some(_), _) => self.engines[0].publish(&CHANNEL, b"t", &record),
+            (Some(_), _) => self.engines[0].publish(&CHANNEL, self.settings.topic, &record),
             (None, ..128) => self.engines[1].send(&*CHANNEL, &record),
             (None, _) => self.engines[1].request(&*CHANNEL, &record, 100 * TIME_MAX).map(drop),
         };
@@ -228,7 +225,7 @@ impl Run {
         self.engines.iter_mut().for_each(|engine| engine.set_pressure(Pressure::Running));
         self.settle(usize::MAX);
         if !self.oracle.is_damaged {
-            self.oracle.check_end(&self.engines[0].snapshot().counters);
+            self.oracle.check_end(&self.engines[0].snapshot().counters, self.settings.is_agreed());
             for prefix in self.filters.iter().flatten() {
                 assert_eq!(
                     self.engines[0].reach(&CHANNEL, prefix).unwrap().subscribers,
@@ -275,7 +272,9 @@ fn seed() {
     for number in 0..72 {
         let damage: &[u8] = if number < 64 { &[] } else { &[255, number / 2 % 2, 4, 194, 0, 2, 1, 1] };
         let settings = if number < 68 { number % 64 } else { number - 36 };
-        for set_up in [0, 1 | (number / 2 % 7) << 1] {
+        // Only a feed has ends and a topic to choose.
+        let feeds = (1..8).filter(|_| settings & 9 == 9 || number % 16 == 1).map(|ends| 1 | ends << 5);
+        for set_up in [0, 1 | (number / 2 % 7) << 1].into_iter().chain(feeds) {
             let head = [settings | (number % 3) << 6, set_up, 200];
             let input = [&head, damage, &noise(number.into(), 400)].concat();
             std::fs::write(corpus.join(format!("seed-{number}-{set_up}")), input).unwrap();

@@ -41,11 +41,12 @@ impl Oracle {
     }
 
     /// Checks that all that has not arrived is in the counters of the listening engine.
-    pub fn check_end(&self, counters: &Counters) {
+    pub fn check_end(&self, counters: &Counters, is_agreed: bool) {
         let missing = self.skipped + self.records.len() as u64;
         assert_eq!((missing, self.replies.len()), (counters.published_dropped, 0), "records are missing");
         assert!(missing == 0 || self.may_drop, "a long queue has dropped records");
         assert!(self.missed <= missing, "a gap has records that were not dropped");
+        assert!(self.missed == missing || !is_agreed, "a dropped record is in no gap");
         assert!(self.hasty.is_empty(), "a request has not ended");
         assert!(self.shed <= counters.requests_shed + counters.requests_expired, "a decline is not counted");
     }
@@ -64,8 +65,8 @@ impl Host for Oracle {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let is_right = match event {
             Event::Message { parts, .. } => self.take(parts).is_some(),
-            Event::Published { parts, .. } => {
-                let number = outbox.sequence().map(|sequence| sequence.number);
+            Event::Published { parts, sequence, .. } => {
+                let number = sequence.map(|sequence| sequence.number);
                 let expected =
                     std::mem::replace(&mut self.accounted, number).map(|last| last.saturating_add(1));
                 assert!(

@@ -3,17 +3,23 @@
 use std::time::Duration;
 
 use wakeful::internal::OfferFlowControl;
-use wakeful::{EngineBuilder, Publisher};
+use wakeful::internal::parsers::agreement::Numbering::{self, Always, ByAgreement, Off};
+use wakeful::{EngineBuilder, Publisher, Subscriber};
 
 use crate::rings;
 
-/// What a record has besides its payload: its topic, and the lengths of its parts.
-const RECORD_OVERHEAD_MAX: usize = 2 << 10;
+/// The settings of a publisher and its subscriber. Records get sequence numbers with those of the second row.
+const ENDS: [[(Numbering, Numbering); 4]; 2] = [
+    [(ByAgreement, Off), (Off, ByAgreement), (Off, Off), (ByAgreement, Off)],
+    [(ByAgreement, ByAgreement), (Always, Always), (ByAgreement, Always), (Always, ByAgreement)],
+];
 
 #[derive(Clone, Copy)]
 pub struct Settings {
     pub is_fanout: bool,
-    pub is_numbered: bool,
+    ends: (Numbering, Numbering),
+    /// The topic of all records. A long one gets no numbers.
+    pub topic: &'static [u8],
     /// Whether most records are large and in one frame.
     pub is_bulk: bool,
     pub has_rings: bool,
@@ -27,19 +33,18 @@ pub struct Settings {
 impl Settings {
     pub fn new(flags: u8, queue: u8) -> Self {
         let has = |bit: u8| flags >> bit & 1 == 1;
-        let (has_short_queue, doublings) = (queue & 1 == 1, (queue >> 1) % 6);
-        let is_numbered = has(3);
-        // A publisher takes no lower bound.
-        let queue_bytes_min = if has(0) && is_numbered { 128 << 10 } else { 16 << 10 };
+        let (has_short_queue, doublings) = (queue & 1 == 1, (queue >> 1 & 7) % 6);
+        let ends = ENDS[usize::from(has(3))][usize::from(queue >> 6)];
         Self {
             is_fanout: has(0),
-            is_numbered,
+            ends,
+            topic: if queue & 32 != 0 && ends.0 != Always { &[b't'; 256] } else { b"t" },
             is_bulk: has(4),
             has_rings: has(5),
             has_flow_control: has(1),
             defers_flush: has(2),
             share_bytes_max: [4 << 10, 256 << 10, 256 << 10, 16 << 20][usize::from(flags >> 6)],
-            queue_bytes: has_short_queue.then_some(queue_bytes_min << doublings),
+            queue_bytes: has_short_queue.then_some((16 << 10) << doublings),
         }
     }
 
@@ -56,10 +61,19 @@ impl Settings {
     }
 
     pub fn publisher(self, publisher: Publisher) -> Publisher {
-        let publisher = if self.is_numbered { publisher.numbered() } else { publisher };
-        match self.queue_bytes {
-            Some(bytes) => publisher.queue_bytes_max(bytes, (bytes / 4) as u32),
-            None => publisher,
+        let publisher = self.queue_bytes.into_iter().fold(publisher, Publisher::queue_bytes_max);
+        match self.ends.0 {
+            Off => publisher.classic(),
+            ByAgreement => publisher,
+            Always => publisher.numbered(),
+        }
+    }
+
+    pub fn subscriber(self, subscriber: Subscriber) -> Subscriber {
+        match self.ends.1 {
+            Off => subscriber.classic(),
+            ByAgreement => subscriber,
+            Always => subscriber.numbered(),
         }
     }
 
@@ -68,9 +82,8 @@ impl Settings {
         self.is_fanout && self.queue_bytes.is_some()
     }
 
-    /// Returns the largest payload that the sender takes. A publisher's queue must have room for four records.
-    pub fn payload_bytes_max(self) -> usize {
-        let bound = self.queue_bytes.filter(|_| self.is_fanout);
-        bound.map_or(usize::MAX, |bytes| bytes as usize / 4 - RECORD_OVERHEAD_MAX)
+    /// Returns whether the ends agree on numbering. Each drop is then reported without waiting for a beacon.
+    pub fn is_agreed(self) -> bool {
+        self.is_fanout && self.ends.0 == ByAgreement && self.ends.1 != Off
     }
 }

@@ -486,6 +486,13 @@ pub const PLANTS: &[Plant] = &[
         text: "if subscriber.format == Format::Agreed {",
         by: "if !PLANTED && subscriber.format == Format::Agreed {",
     },
+    // The first record behind a filter that has come back excuses the one that it has replaced.
+    Plant {
+        name: "feed-excused-replacement",
+        file: "fanout/gaps.rs",
+        text: "self.excused = self.seen..count;",
+        by: "if !PLANTED { self.excused = self.seen..count; }",
+    },
     // An envelope stays open across a change of filters.
     Plant {
         name: "direct-open-envelope",
