@@ -19,7 +19,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
-use crate::setup::{BATCH_BYTES, Bound, Ends, OVERHEAD_BYTES, QUEUE_BYTES_MIN};
+use crate::setup::{BATCH_BYTES, Bound, Ends, Numbering, OVERHEAD_BYTES, QUEUE_BYTES_MIN};
 
 const SOURCE: usize = 0;
 const READERS_MAX: usize = 3;
@@ -319,7 +319,15 @@ impl<'a> Reader<'a> {
         self.accounted[topic] += 1;
         // Heartbeats pass a full queue, so one that reveals all older losses lies ahead of this record.
         let first_recent = ledger.records.partition_point(|it| it.at + HEARTBEAT_TIME_MAX < record.at);
-        let (accounted, owed) = (self.accounted, ledger.records[first_recent].earlier);
+        // An agreed connection gets the counts for a cut only behind that cut, which is over when the queue takes a record again.
+        let is_after_cut =
+            |number: &&usize| **number < first_recent && ledger.records[**number].topic != LOSSLESS;
+        let revealed = if self.plan.ends.publisher == Numbering::Unset && self.plan.readers > 1 {
+            ledger.got[self.index].iter().rfind(is_after_cut).copied().unwrap_or(0)
+        } else {
+            first_recent
+        };
+        let (accounted, owed) = (self.accounted, ledger.records[revealed].earlier);
         assert!(
             accounted.iter().zip(owed).all(|(accounted, owed)| *accounted >= owed),
             "record {number} has overtaken a gap: {accounted:?} of {owed:?} are delivered or reported"

@@ -88,6 +88,8 @@ pub(super) struct Book {
     retains: bool,
     /// Whether either end has `keep_latest`, under which a gap can come before an earlier record or behind a later one.
     is_conflated: bool,
+    /// Whether the publisher replaces records without naming them. The first record behind an added filter then shows no gap.
+    replaces_silently: bool,
     filters: BTreeMap<u8, Filter>,
     accounts: BTreeMap<Topic, Account>,
     /// The sum of the gaps of records without a number, and how many retained ones a replay may have added to it.
@@ -108,6 +110,7 @@ impl Book {
             must_fail: numbering == Numbering::Classic && plan.publisher == Numbering::Numbered,
             retains: plan.retains,
             is_conflated: plan.keeps_latest || keeps_latest,
+            replaces_silently: plan.keeps_latest && plan.publisher == Numbering::Numbered,
             filters: LETTERS.map(|letter| (letter, Filter::Absent { from: 0 })).into(),
             accounts: BTreeMap::new(),
             unnumbered_missed: 0,
@@ -133,6 +136,9 @@ impl Book {
                 Claim::Unwanted
             }
             Filter::Absent { .. } | Filter::Set { is_confirmed: false, .. } => Claim::Optional,
+            Filter::Set { is_initial: false, .. } if self.replaces_silently && !account.is_followed => {
+                Claim::Optional
+            }
             Filter::Set { is_initial, .. } => {
                 account.is_new |= is_initial && account.claims.is_empty();
                 account.may_be_unknown |= self.is_away && account.is_new && account.last == 0;

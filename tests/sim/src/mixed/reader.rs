@@ -38,6 +38,8 @@ pub(super) struct Reader<'a> {
     /// Whether its connection has caught up, and whether a drain has touched it.
     has_caught_up: bool,
     has_drained: bool,
+    /// Whether it has resumed a drain before its present connection was ready.
+    has_resumed_in_dial: bool,
     /// The last run of the publisher that this subscriber has met.
     known_run: Option<usize>,
     has_failed_as_numbered: bool,
@@ -74,6 +76,7 @@ impl<'a> Reader<'a> {
             has_publisher: false,
             has_caught_up: false,
             has_drained: false,
+            has_resumed_in_dial: false,
             known_run: None,
             has_failed_as_numbered: false,
             requests_max: 0,
@@ -100,14 +103,14 @@ impl<'a> Reader<'a> {
         let subscriber = if keeps_latest { subscriber.keep_latest() } else { subscriber };
         engine.subscribe(letters.iter().fold(subscriber, |it, letter| it.filter(&[*letter]))).unwrap();
         self.book().subscribe(letters);
- self.note(format_args!("subscribes to {letters:?}"));
+        self.note(format_args!("subscribes to {letters:?}"));
         (self.life, self.known_run, self.requested_at) = (Life::Serving, None, None);
     }
 
     fn unregister(&mut self, engine: &mut Engine) {
         engine.unregister(&Registration::Subscriber(channel())).unwrap();
         self.life = Life::Unregistered;
- self.note(format_args!("unregisters"));
+        self.note(format_args!("unregisters"));
     }
 
     fn toggle_filter(&mut self, engine: &mut Engine) {
@@ -119,7 +122,7 @@ impl<'a> Reader<'a> {
             engine.add_filter(&channel(), &[letter]).unwrap();
             book.add_filter(letter, false);
         }
- self.note(format_args!("wants {letter}: {}", book.has_filter(letter)));
+        self.note(format_args!("wants {letter}: {}", book.has_filter(letter)));
         self.note_command();
     }
 
@@ -134,14 +137,15 @@ impl<'a> Reader<'a> {
 
     fn drain(&mut self, engine: &mut Engine) {
         engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
-self.note(format_args!("drains"));
+        self.note(format_args!("drains"));
         let counts = self.book().begin_drain();
         (self.life, self.has_drained) = (Life::Draining(self.has_caught_up.then_some(counts)), true);
     }
 
     fn resume(&mut self, engine: &mut Engine) {
         engine.resume_registration(&Registration::Subscriber(channel())).unwrap();
-self.note(format_args!("resumes"));
+        self.note(format_args!("resumes"));
+        self.has_resumed_in_dial |= !self.has_publisher;
         self.book().resume();
         self.note_request();
         self.life = Life::Serving;
@@ -152,7 +156,7 @@ self.note(format_args!("resumes"));
         if now >= self.freezes_at.max(self.commands_until) {
             let time = between(SECOND, 6 * SECOND);
             self.freezes_at = now + time + between(SECOND, BUSY_UNTIL);
-self.note(format_args!("stands still"));
+            self.note(format_args!("stands still"));
             return simulated::set_now(now + time);
         }
         match below(200) {
@@ -171,8 +175,9 @@ self.note(format_args!("stands still"));
             LostReason::Orderly => book.reports_gaps && stops_at.is_some(),
             LostReason::Transport => self.plan.has_resets || stops_at.is_some(),
             LostReason::Unregistered => matches!(self.life, Life::Unregistered),
-            // A classic subscriber shows by a reconnect that a drain has skipped records.
-            _ => !book.reports_gaps && self.has_drained || book.must_fail,
+            // A classic subscriber shows by a reconnect that a drain has skipped records. Until its handshake, a default one is classic.
+            LostReason::Closed => !book.reports_gaps && self.has_drained || self.has_resumed_in_dial,
+            _ => book.must_fail,
         };
         assert!(has_cause, "node {} has lost a healthy publisher as {reason:?}", self.index + 1);
         let has_heard_request = self.requested_at.is_none_or(|at| Some(at + COMMAND_TIME_MAX) < stops_at);
@@ -184,7 +189,7 @@ self.note(format_args!("stands still"));
         if let Life::Draining(counts) = &mut self.life {
             *counts = None;
         }
-        (self.has_publisher, self.has_caught_up) = (false, false);
+        (self.has_publisher, self.has_caught_up, self.has_resumed_in_dial) = (false, false, false);
     }
 }
 
@@ -194,7 +199,9 @@ impl Host for Reader<'_> {
             Event::Published { topic, sequence, .. } => {
                 self.note(format_args!("record {:?} of {:?}", sequence.map(|it| it.number), topic.get(..3)));
             }
-            Event::Gap { topic, missed, .. } => self.note(format_args!("gap of {missed} in {:?}", topic.get(..3))),
+            Event::Gap { topic, missed, .. } => {
+                self.note(format_args!("gap of {missed} in {:?}", topic.get(..3)))
+            }
             _ => self.note(format_args!("{event:?}")),
         }
         match event {

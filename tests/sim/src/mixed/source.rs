@@ -95,7 +95,7 @@ impl<'a> Source<'a> {
         outbox.publish(&channel(), &topic.name(), &payload::parts(id, &payload)).unwrap();
         let number = self.published.entry(topic).or_default();
         *number += 1;
- super::note(SOURCE, format_args!("publishes {number} of {:?}", &topic.name()[..3]));
+        super::note(SOURCE, format_args!("publishes {number} of {:?}", &topic.name()[..3]));
         ledger.records.push(Record { run: ledger.run, topic, number: *number });
         ledger.books.iter_mut().for_each(|book| book.note_published(topic));
     }
