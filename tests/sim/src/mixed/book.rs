@@ -88,7 +88,7 @@ pub(super) struct Book {
     retains: bool,
     /// Whether either end has `keep_latest`, under which a gap can come before an earlier record or behind a later one.
     is_conflated: bool,
-    /// Whether the publisher replaces records without naming them. The first record behind an added filter then shows no gap.
+    /// Whether the publisher replaces records without naming them. The first record of a topic under a filter may then show no gap.
     replaces_silently: bool,
     filters: BTreeMap<u8, Filter>,
     accounts: BTreeMap<Topic, Account>,
@@ -136,9 +136,7 @@ impl Book {
                 Claim::Unwanted
             }
             Filter::Absent { .. } | Filter::Set { is_confirmed: false, .. } => Claim::Optional,
-            Filter::Set { is_initial: false, .. } if self.replaces_silently && !account.is_followed => {
-                Claim::Optional
-            }
+            Filter::Set { .. } if self.replaces_silently && !account.is_followed => Claim::Optional,
             Filter::Set { is_initial, .. } => {
                 account.is_new |= is_initial && account.claims.is_empty();
                 account.may_be_unknown |= self.is_away && account.is_new && account.last == 0;
