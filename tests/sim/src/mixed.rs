@@ -34,7 +34,7 @@ const STATUS_TOPIC: &[u8] = b"\x01ZLF1N";
 const TICK: u64 = 50 * MILLI;
 /// The feed, the faults and the changes end at this time.
 const BUSY_UNTIL: u64 = 12 * SECOND;
-/// In a run with a calm, each letter gets one more record at the first time. The feed is idle from the second to the third.
+/// In a run with a calm, each letter gets two more records at the first time. The feed is idle from the second to the third.
 const LAST_RECORDS_AT: u64 = 32 * SECOND;
 const IDLE_FROM: u64 = 38 * SECOND;
 const CALM_UNTIL: u64 = 44 * SECOND;

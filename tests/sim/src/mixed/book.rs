@@ -91,6 +91,8 @@ pub(super) struct Book {
     /// Whether the publisher replaces records without naming them. The first record of a topic under a filter may then show no gap.
     replaces_silently: bool,
     filters: BTreeMap<u8, Filter>,
+    /// How often the filter of each letter was cancelled. A topic's first record can cross that, and is then replayed.
+    cancels: BTreeMap<u8, u32>,
     accounts: BTreeMap<Topic, Account>,
     /// The sum of the gaps of records without a number, and how many retained ones a replay may have added to it.
     unnumbered_missed: usize,
@@ -112,6 +114,7 @@ impl Book {
             is_conflated: plan.keeps_latest || keeps_latest,
             replaces_silently: plan.keeps_latest && plan.publisher == Numbering::Numbered,
             filters: LETTERS.map(|letter| (letter, Filter::Absent { from: 0 })).into(),
+            cancels: BTreeMap::new(),
             accounts: BTreeMap::new(),
             unnumbered_missed: 0,
             unnumbered_replays: 0,
@@ -129,7 +132,9 @@ impl Book {
     }
 
     pub(super) fn note_published(&mut self, topic: Topic) {
-        let account = self.accounts.entry(topic).or_default();
+        let repeats_left = self.cancels.get(&topic.letter).copied().unwrap_or(0);
+        let account =
+            self.accounts.entry(topic).or_insert_with(|| Account { repeats_left, ..Account::default() });
         let claim = match self.filters[&topic.letter] {
             // The beacon's filter brings the status topic to every engine.
             Filter::Absent { from } if simulated::now() >= from && topic.letter != STATUS_TOPIC[0] => {
@@ -186,6 +191,7 @@ impl Book {
 
     pub(super) fn remove_filter(&mut self, letter: u8) {
         self.filters.insert(letter, Filter::Absent { from: simulated::now() + COMMAND_TIME_MAX });
+        *self.cancels.entry(letter).or_default() += 1;
         for (_, account) in self.of_letter(letter) {
             account.change(Claim::Owed, Claim::Optional);
             (account.is_followed, account.is_new, account.may_be_unknown) = (false, false, false);
@@ -215,6 +221,7 @@ impl Book {
 
     /// Notes that the filters are set again after a drain.
     pub(super) fn resume(&mut self) {
+        LETTERS.into_iter().for_each(|letter| *self.cancels.entry(letter).or_default() += 1);
         for (topic, account) in &mut self.accounts {
             account.repeats_left += u32::from(topic.is_long || !self.reports_gaps);
         }

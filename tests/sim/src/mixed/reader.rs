@@ -42,6 +42,7 @@ pub(super) struct Reader<'a> {
     has_resumed_in_dial: bool,
     /// The last run of the publisher that this subscriber has met.
     known_run: Option<usize>,
+    has_reconnected: bool,
     has_failed_as_numbered: bool,
     /// How often it had a reason to ask for all counts, and when it had the last.
     requests_max: u64,
@@ -78,6 +79,7 @@ impl<'a> Reader<'a> {
             has_drained: false,
             has_resumed_in_dial: false,
             known_run: None,
+            has_reconnected: false,
             has_failed_as_numbered: false,
             requests_max: 0,
             requested_at: None,
@@ -139,7 +141,10 @@ impl<'a> Reader<'a> {
         engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
         self.note(format_args!("drains"));
         let counts = self.book().begin_drain();
-        (self.life, self.has_drained) = (Life::Draining(self.has_caught_up.then_some(counts)), true);
+        // A numbered publisher shows what an outage has lost only with its next beacon, for which a drain does not wait.
+        let can_tell =
+            self.has_caught_up && (self.plan.publisher != Numbering::Numbered || !self.has_reconnected);
+        (self.life, self.has_drained) = (Life::Draining(can_tell.then_some(counts)), true);
     }
 
     fn resume(&mut self, engine: &mut Engine) {
@@ -209,7 +214,8 @@ impl Host for Reader<'_> {
                 assert_eq!(publisher.reports_gaps(), self.book().reports_gaps);
                 (self.has_publisher, self.has_drained) = (true, !matches!(self.life, Life::Serving));
                 let run = self.ledger.borrow().run;
-                if self.known_run.replace(run) == Some(run) {
+                self.has_reconnected = self.known_run.replace(run) == Some(run);
+                if self.has_reconnected {
                     self.note_request();
                 }
             }

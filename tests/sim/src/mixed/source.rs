@@ -195,7 +195,8 @@ impl Role for Source<'_> {
             }
             Phase::Restarting => self.restart(engine),
             Phase::CatchingUp if now >= LAST_RECORDS_AT => {
-                for &letter in self.letters() {
+                // The second record of each topic joins the envelope of the first.
+                for letter in self.letters().iter().flat_map(|letter| [*letter; 2]) {
                     self.publish(&mut engine.outbox(), Topic { letter, index: 0, is_long: false }, 20);
                 }
                 Phase::Settling
