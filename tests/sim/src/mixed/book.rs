@@ -283,6 +283,8 @@ impl Book {
             let least = account.count(Claim::Owed, counts.get(topic).copied().unwrap_or(0));
             let most = account.missed_max(account.claims.len(), self.retains);
             if topic.is_long {
+                // Without a number, a retained record that was dropped and sent again counts once more if `keep_latest` replaces it.
+                let most = if self.retains && self.is_conflated { 2 * most } else { most };
                 (unnumbered_min, unnumbered_max) = (unnumbered_min + least, unnumbered_max + most);
                 continue;
             }
