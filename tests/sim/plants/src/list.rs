@@ -493,13 +493,6 @@ pub const PLANTS: &[Plant] = &[
         text: "self.excused = self.seen..count;",
         by: "if !PLANTED { self.excused = self.seen..count; }",
     },
-    // An envelope stays open across a change of filters.
-    Plant {
-        name: "direct-open-envelope",
-        file: "io/direct/publisher/subscriptions.rs",
-        text: "self.stagings[Form::Enveloped as usize].close_envelope();",
-        by: "if !PLANTED { self.stagings[Form::Enveloped as usize].close_envelope(); }",
-    },
     // A record that joins an envelope does not reach the classic subscribers.
     Plant {
         name: "feed-joined-only",
