@@ -383,17 +383,18 @@ impl<R: Record> Feed<R> {
                 return Step::Deliver(Batch { records: count, last: Batch::UNNUMBERED, is_copy: false });
             }
             Content::Missed(records @ 1..) => report((Arc::default(), records)),
+            // The announcement comes only once, and a drain may be taken back.
+            Content::Counts { topic, counts } if self.format == Format::Agreed => {
+                if !counts.is_empty() {
+                    cx.subscriber.topics(run).note_announcement(topic as usize);
+                }
+            }
             // After a drain has found the end of the stream, counts include records that the host no longer wants.
             Content::Counts { .. } | Content::Changed(_) if self.has_ended() => {}
             Content::Changed(counts) => {
                 for numbered::Dropped { topic, first: count, name } in counts {
                     let topics = cx.subscriber.topics_with(run, topic, name, count);
                     topics.note_changed(topic, count).into_iter().for_each(&mut report);
-                }
-            }
-            Content::Counts { topic, counts } if self.format == Format::Agreed => {
-                if !counts.is_empty() {
-                    cx.subscriber.topics(run).note_announcement(topic as usize);
                 }
             }
             Content::Counts { topic, counts } => {
