@@ -92,7 +92,8 @@ fn walks_to_replace(count: usize) -> usize {
     };
     let ticks = ChannelName::new("ticks").unwrap();
     let mut engine = EngineBuilder::new().transport(Transport::Libzmq).build().unwrap();
-    let subscriber = endpoints(1).into_iter().fold(Subscriber::new(ticks.clone()), Subscriber::publisher);
+    let subscriber =
+        endpoints(1).into_iter().fold(Subscriber::new(ticks.clone()).filters_later(), Subscriber::publisher);
     engine.subscribe(subscriber).unwrap();
     while engine.core.table.len() < count {
         let _ = engine.turn(&mut Inbox::default());

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use crate::emitted;
-use wakeful::internal::parsers::numbered::{self, ChangedCount, Content, STATUS_TOPIC, Source};
+use wakeful::internal::parsers::numbered::{self, Content, STATUS_TOPIC, Source};
 use wakeful::internal::parsers::session::{self, CloseReason, Kind, Packet};
 use wakeful::internal::parsers::{
     BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, batch, classify, owned_packet,
@@ -26,7 +26,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         emitted(|out| source.emit_missed(3, out)),
         emitted(|out| {
             source.begin_changed(out);
-            ChangedCount { topic: 4, count: 5 }.emit(out);
+            out.extend_from_slice(b"\0\0\0\x04\0\0\0\0\0\0\0\x05\x01t");
         }),
         emitted(|out| {
             source.begin_at(None, out);
@@ -100,7 +100,7 @@ fn envelope(name: &[u8], bytes: &[u8]) {
         }
         Content::Changed(counts) => {
             source.begin_changed(&mut again);
-            counts.iter().for_each(|count| ChangedCount::of(*count).emit(&mut again));
+            counts.for_each(|count| count.emit(&mut again));
         }
         Content::Missed(records) => source.emit_missed(records, &mut again),
         Content::Marker(marker) => source.emit_marker(marker, &mut again),

@@ -1,7 +1,7 @@
 //! ZMTP, as the direct transport reads it: a greeting, and then a stream of commands and messages.
 
 use crate::emitted;
-use wakeful::internal::parsers::agreement::Numbering;
+use wakeful::internal::parsers::agreement::{Numbering, Terms};
 use wakeful::internal::zmtp::{
     self, Command, Decoded, Decoder, Fault, Greeting, Mechanism, Metadata, SocketType,
 };
@@ -12,9 +12,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let metadata = Metadata::of(SocketType::Router, b"A");
     let commands = [
         Command::Ready(metadata),
-        Command::Ready(Metadata { numbering: Numbering::Always, ..Metadata::of(SocketType::Pub, b"") }),
+        Command::Ready(Metadata { terms: Terms { numbering: Numbering::Always, retains: true }, ..Metadata::of(SocketType::Pub, b"") }),
         Command::Ready(Metadata {
-            numbering: Numbering::ByAgreement,
+            terms: Terms { numbering: Numbering::ByAgreement, retains: false },
             takes_names: true,
             ..Metadata::of(SocketType::Sub, b"")
         }),

@@ -90,6 +90,8 @@ pub(super) struct Book {
     is_conflated: bool,
     /// Whether the publisher replaces records without naming them. The first record of a topic under a filter may then show no gap.
     replaces_silently: bool,
+    /// Whether the publisher's counts name no topic.
+    lacks_names: bool,
     filters: BTreeMap<u8, Filter>,
     /// How often the filter of each letter was cancelled. A topic's first record can cross that, and is then replayed.
     cancels: BTreeMap<u8, u32>,
@@ -113,6 +115,7 @@ impl Book {
             retains: plan.retains,
             is_conflated: plan.keeps_latest || keeps_latest,
             replaces_silently: plan.keeps_latest && plan.publisher == Numbering::Numbered,
+            lacks_names: plan.publisher == Numbering::Numbered,
             filters: LETTERS.map(|letter| (letter, Filter::Absent { from: 0 })).into(),
             cancels: BTreeMap::new(),
             accounts: BTreeMap::new(),
@@ -294,7 +297,7 @@ impl Book {
                 account.describe()
             );
             assert!(
-                account.missed >= least || account.may_be_unknown,
+                account.missed >= least || account.may_be_unknown && self.lacks_names,
                 "{when}, node {node} lacks a gap of {topic:?}: {}",
                 account.describe()
             );

@@ -83,9 +83,10 @@ impl Tap {
                 }
             }
             (CHANGED, STATUS_TOPIC) => {
-                for count in content.chunks(12) {
-                    let topic = topics.entry(number(&count[..4])).or_default();
-                    topic.skip_to(number(&count[4..]));
+                while let Some((head, rest)) = content.split_at_checked(13) {
+                    content = &rest[head[12].into()..];
+                    let topic = topics.entry(number(&head[..4])).or_default();
+                    topic.skip_to(number(&head[4..12]));
                     topic.counts += 1;
                     self.counts.unrequested += u64::from(topic.counts > *requests);
                     self.counts.needless += u64::from(topic.counts > requests.saturating_add(topic.skipped));
