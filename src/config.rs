@@ -155,7 +155,7 @@ impl Config {
 
 /// A setting outside its bounds. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{setting} is {value}; it must be {min} to {max}")]
+#[error("{setting} is {value}; it must be {}", range(*min, *max))]
 #[non_exhaustive]
 pub struct ConfigError {
     /// The name of the method of [`EngineBuilder`](crate::EngineBuilder), or of a registration's builder.
@@ -166,6 +166,10 @@ pub struct ConfigError {
     pub min: SettingValue,
     /// The largest value that is allowed.
     pub max: SettingValue,
+}
+
+fn range(min: SettingValue, max: SettingValue) -> String {
+    if max == SettingValue::Count(u64::MAX) { format!("at least {min}") } else { format!("{min} to {max}") }
 }
 
 /// A value or a bound in a [`ConfigError`].

@@ -63,7 +63,9 @@ pub enum RegisterError {
         channel: ChannelName,
     },
     /// This engine already has a subscriber for that channel.
-    #[error("channel {channel} already has a subscriber here")]
+    #[error(
+        "channel {channel} already has a subscriber here; to read a feed twice, use another name, and `publisher_channel`"
+    )]
     SecondSubscriber {
         /// The channel.
         channel: ChannelName,
@@ -329,7 +331,7 @@ pub enum RegisterError {
     },
     /// A publisher or a subscriber on the direct transport has [`queue_records_max`](crate::Publisher::queue_records_max).
     #[error(
-        "the queues of the direct transport count bytes: set `queue_bytes_max` instead of `queue_records_max`"
+        "the queues of the direct transport count bytes: set `queue_bytes_max` instead of `queue_records_max`; a subscriber without `keep_latest` needs neither"
     )]
     QueueRecordsNeedsLibzmq,
     /// A publisher or a subscriber on libzmq has [`queue_bytes_max`](crate::Publisher::queue_bytes_max), but no limit on a record.
@@ -407,12 +409,12 @@ pub enum SendError {
         /// The number of parts.
         parts: usize,
     },
-    /// The record is larger than the peer accepts.
-    #[error("the record has {bytes} bytes; the peer accepts at most {bytes_max}")]
+    /// The record is larger than the peer accepts, or than the publisher's own limit.
+    #[error("the record has {bytes} bytes; the peer or the publisher accepts at most {bytes_max}")]
     TooLarge {
         /// The size of the header and the parts together.
         bytes: usize,
-        /// The peer's limit.
+        /// That limit.
         bytes_max: u32,
     },
     /// [`EngineBuilder::requests_max`](crate::EngineBuilder::requests_max) requests already wait for their replies.

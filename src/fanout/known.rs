@@ -1,16 +1,17 @@
 //! The topics that a subscriber knows of one run, with a value for each. This module knows names and filters, but no sequence number.
 //!
 //! A feed may have a new topic for each record, and a subscriber may match few of its publisher's topics. So the topics lie densely,
-//! and a new one allocates nothing of its own. Each is listed under one filter that matches it, or as unwanted, so that a change of
-//! filters visits only the topics that it may concern.
+//! and a new one allocates nothing of its own. Each is listed under one filter that matches it, or else under the one that has matched it
+//! last. So a change of filters visits only the topics that it may concern.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use super::by_topic::ByTopic;
 
 /// Stands for a known topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Slot(u32);
 
 #[derive(Debug)]
@@ -18,6 +19,34 @@ struct Entry<T> {
     value: T,
     name_at: u32,
     name_bytes: u8,
+}
+
+impl<T> Entry<T> {
+    #[inline]
+    fn name<'a>(&self, names: &'a [u8]) -> &'a [u8] {
+        &names[self.name_at as usize..][..self.name_bytes.into()]
+    }
+}
+
+/// Topics that begin with the same prefix.
+#[derive(Debug, Default)]
+struct List {
+    slots: Vec<Slot>,
+    /// Whether they are in the order of their names. Only a search needs that.
+    is_sorted: bool,
+}
+
+type Lists = BTreeMap<Box<[u8]>, List>;
+
+fn extend(lists: &mut Lists, prefix: &[u8], slots: &[Slot]) {
+    match lists.get_mut(prefix) {
+        Some(list) => {
+            list.slots.extend_from_slice(slots);
+            list.is_sorted = false;
+        }
+        None if slots.is_empty() => {}
+        None => _ = lists.insert(prefix.into(), List { slots: slots.into(), is_sorted: false }),
+    }
 }
 
 #[derive(Debug)]
@@ -29,8 +58,9 @@ pub(super) struct Known<T> {
     names: Vec<u8>,
     /// The names that an event has needed, by slot.
     shared: ByTopic<Option<Arc<[u8]>>>,
-    by_filter: BTreeMap<Box<[u8]>, Vec<Slot>>,
-    unwanted: BTreeSet<(Arc<[u8]>, Slot)>,
+    by_filter: Lists,
+    /// The topics that no filter matches. One that never had a filter is listed under its name.
+    unwanted: Lists,
 }
 
 impl<T> Default for Known<T> {
@@ -41,7 +71,7 @@ impl<T> Default for Known<T> {
             names: Vec::new(),
             shared: ByTopic::default(),
             by_filter: BTreeMap::new(),
-            unwanted: BTreeSet::new(),
+            unwanted: BTreeMap::new(),
         }
     }
 }
@@ -68,8 +98,7 @@ impl<T> Known<T> {
 
     #[inline]
     pub(super) fn name(&self, Slot(slot): Slot) -> &[u8] {
-        let Entry { name_at, name_bytes, .. } = self.entries[slot as usize];
-        &self.names[name_at as usize..][..name_bytes.into()]
+        self.entries[slot as usize].name(&self.names)
     }
 
     /// Returns a name for an event. That allocates once for each topic.
@@ -87,35 +116,36 @@ impl<T> Known<T> {
         self.entries.push(Entry { value, name_at: self.names.len() as u32, name_bytes: name.len() as u8 });
         self.names.extend_from_slice(name);
         *self.slots.entry(index) = slot.0 + 1;
-        self.list(slot, filter_bytes);
-    }
-
-    fn list(&mut self, slot: Slot, filter_bytes: Option<usize>) {
-        let Some(filter_bytes) = filter_bytes else {
-            let name = self.shared_name(slot);
-            self.unwanted.insert((name, slot));
-            return;
-        };
-        let filter = &self.names[self.entries[slot.0 as usize].name_at as usize..][..filter_bytes];
-        match self.by_filter.get_mut(filter) {
-            Some(slots) => slots.push(slot),
-            None => _ = self.by_filter.insert(filter.into(), vec![slot]),
-        }
+        let lists = if filter_bytes.is_some() { &mut self.by_filter } else { &mut self.unwanted };
+        extend(lists, &name[..filter_bytes.unwrap_or(name.len())], &[slot]);
     }
 
     /// Follows a new filter, and calls `change` for each topic that no other matches.
     pub(super) fn add_filter(&mut self, prefix: &[u8], mut change: impl FnMut(&mut T)) {
-        if self.unwanted.is_empty() {
+        if self.unwanted.is_empty() || prefix.len() > u8::MAX.into() {
             return;
         }
-        let first = (Arc::from(prefix), Slot(0));
-        while let Some(next) =
-            self.unwanted.range(&first..).next().filter(|it| it.0.starts_with(prefix)).cloned()
-        {
-            self.unwanted.remove(&next);
-            self.list(next.1, Some(prefix.len()));
-            change(self.value(next.1));
+        let name = |slot: &Slot| self.entries[slot.0 as usize].name(&self.names);
+        let mut found = Vec::new();
+        for shorter in (0..prefix.len()).map(|bytes| &prefix[..bytes]) {
+            let Some(List { slots, is_sorted }) = self.unwanted.get_mut(shorter) else { continue };
+            if !std::mem::replace(is_sorted, true) {
+                slots.sort_by_key(name);
+            }
+            let start = slots.partition_point(|slot| name(slot) < prefix);
+            let end = start + slots[start..].partition_point(|slot| name(slot).starts_with(prefix));
+            found.extend(slots.drain(start..end));
+            if slots.is_empty() {
+                self.unwanted.remove(shorter);
+            }
         }
+        while let Some((longer, _)) = self.unwanted.range::<[u8], _>((Included(prefix), Unbounded)).next()
+            && longer.starts_with(prefix)
+        {
+            found.extend(self.unwanted.remove(&longer.clone()).unwrap_or_default().slots);
+        }
+        extend(&mut self.by_filter, prefix, &found);
+        found.into_iter().for_each(|slot| change(self.value(slot)));
     }
 
     /// Follows the removal of a filter, and calls `change` for each topic that is left without any. `other` returns the length of
@@ -126,18 +156,25 @@ impl<T> Known<T> {
         other: impl Fn(&[u8]) -> Option<usize>,
         mut change: impl FnMut(&mut T),
     ) {
-        for slot in self.by_filter.remove(prefix).unwrap_or_default() {
-            let filter_bytes = other(self.name(slot));
-            self.list(slot, filter_bytes);
-            if filter_bytes.is_none() {
-                change(self.value(slot));
+        let mut slots = self.by_filter.remove(prefix).unwrap_or_default().slots;
+        slots.retain(|&slot| {
+            let entry = &mut self.entries[slot.0 as usize];
+            let name = entry.name(&self.names);
+            let filter_bytes = other(name);
+            match filter_bytes {
+                Some(bytes) => extend(&mut self.by_filter, &name[..bytes], &[slot]),
+                None => change(&mut entry.value),
             }
-        }
+            filter_bytes.is_none()
+        });
+        extend(&mut self.unwanted, prefix, &slots);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::model::with_seeds;
 

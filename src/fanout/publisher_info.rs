@@ -54,7 +54,8 @@ impl PublisherInfo {
         self.run.is_some()
     }
 
-    /// Returns the channel that the publisher publishes on.
+    /// Returns the subscriber's channel. That is also the publisher's, unless
+    /// [`publisher_channel`](crate::Subscriber::publisher_channel) names another.
     pub fn channel(&self) -> &ChannelName {
         &self.channel
     }

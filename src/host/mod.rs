@@ -335,7 +335,7 @@ pub enum Event<'a> {
         /// The publisher's [run](crate::Sequence::run). Drop any state that you have from another run at this endpoint.
         run: u64,
     },
-    /// A publisher will never cause [`Event::CaughtUp`], because it uses libzmq or is behind a ZeroMQ proxy.
+    /// A publisher will never cause [`Event::CaughtUp`], because its connection is classic, uses libzmq or passes a ZeroMQ proxy.
     /// Its records arrive as usual. This follows [`Event::PublisherReady`] for a subscriber that [asks](crate::Subscriber::report_caught_up).
     #[non_exhaustive]
     CatchUpUnsupported {

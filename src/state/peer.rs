@@ -441,7 +441,7 @@ impl fmt::Display for Failure {
             Self::KeysWanted => "the other side requires keys or a secret, and this side has none",
             Self::TimedOut => "no admission or first record arrived in time",
             Self::Refused(reason) => return write!(f, "refused: {reason}"),
-            Self::Unexpected(reason @ RejectReason::ChannelMismatch) => return write!(f, "the other side is not the expected one: {reason}; if a publisher's channel is meant to differ, name it with `publisher_channel`"),
+            Self::Unexpected(reason @ RejectReason::ChannelMismatch) => return write!(f, "the other side is not the expected one: {reason}; check the port, and if a publisher's channel is meant to differ, name it with `publisher_channel`"),
             Self::Unexpected(reason) => return write!(f, "the other side is not the expected one: {reason}"),
             Self::Protocol => "the other side broke the protocol",
             Self::NotNumbered => "the publisher does not number its records: set `numbered` at both ends or at neither",

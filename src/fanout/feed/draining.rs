@@ -29,8 +29,9 @@
 //! # Taking a drain back
 //!
 //! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
-//! it has then missed records, and must be told. A feed sets its filters again, and the sequence numbers
-//! show the gaps. But a classic one has only the sign of a reconnect. So it finishes the drain, and dials anew.
+//! it has then missed records, and must be told. The one sign that covers every record and format is a reconnect, so
+//! the feed finishes the drain, and dials anew. Only a `numbered` subscriber can rely on sequence numbers instead. It just sets
+//! its filters again.
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect};
 use crate::fanout::subscription::Subscription;
 use crate::rotation::Watermark;
-use crate::wire::agreement::Format;
+use crate::wire::agreement::{Format, Numbering};
 use crate::wire::numbered::{ChangeId, Marker};
 
 /// A stream without markers has ended after this time without a record. With less, a hiccup of the network would end a drain before the
@@ -56,7 +57,7 @@ pub(super) struct Drain {
     watermark: Option<Watermark>,
     /// When the last record came, or the drain began.
     quiet_since: WatchTime,
-    /// Whether the host wants a classic stream back whose filters are cancelled. The connection is then dialled anew.
+    /// Whether the host wants the stream back after the cancel, and that takes a new connection.
     must_reconnect: bool,
 }
 
@@ -196,11 +197,11 @@ impl<R: Record> Feed<R> {
         self.has_markers() && subscriber.settings().has_backpressure
     }
 
-    /// Takes the drain back, or makes a classic stream reconnect at its end. Returns whether that has changed anything.
+    /// Takes the drain back, or makes the feed reconnect at its end. Returns whether that has changed anything.
     pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>) -> bool {
         let was_cancelled = self.is_cancelled();
         let Some(drain) = self.drain.as_mut().filter(|drain| !drain.must_reconnect) else { return false };
-        if was_cancelled && self.format == Format::Classic {
+        if was_cancelled && self.numbering != Numbering::Always {
             drain.must_reconnect = true;
             self.schedule_review(cx, Some(cx.now));
             return true;

@@ -150,9 +150,14 @@ fn bad_frames(bytes_max: u64) -> [Vec<u8>; 4] {
 
 #[test]
 fn a_publisher_that_breaks_zmtp_is_lost_for_that_after_its_earlier_records() {
-    for bad in bad_frames(2 * 4096) {
+    const ENVELOPE_BYTES_MAX: u64 = 32 << 10;
+    let default = Subscriber::new(ticks()).filter(b"t").message_bytes_max(4096);
+    // A subscriber that may get envelopes has room for a full one.
+    let cases = [(default.clone().classic(), 2 * 4096), (default, ENVELOPE_BYTES_MAX)];
+    for (subscriber, bad) in
+        cases.into_iter().flat_map(|(it, limit)| bad_frames(limit).map(|bad| (it.clone(), bad)))
+    {
         let (mut node, trap) = (super::node_with(seeded()), Trap::new());
-        let subscriber = Subscriber::new(ticks()).filter(b"t").message_bytes_max(4096);
         node.engine.subscribe(subscriber.publisher(trap.endpoint.clone())).unwrap();
         let mut stream = trap.met(&mut node);
         stream.write_all(&[record(&[b"t", b"valid"]), bad].concat()).unwrap();

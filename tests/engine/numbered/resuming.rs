@@ -112,9 +112,27 @@ fn one_that_resumes_after_its_cancel_gets_its_backlog_and_then_reconnects() {
     expect(&mut source, &mut sink, &["closed", "ready", "t=again"]);
 }
 
-/// Returns a publisher and its subscriber, which has taken back a drain that has skipped one record.
+/// No gap could show a missed record without a number, or a retained topic that was forgotten meanwhile.
+#[test]
+fn a_default_subscriber_that_resumes_after_its_cancel_reconnects_and_gets_its_gaps() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    publish(&mut source, "t", "before");
+    expect(&mut source, &mut sink, &["t=before"]);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], ms(300), ms(100));
+    settle(&mut [&mut source]);
+    publish(&mut source, "t", "skipped");
+    sink.engine.resume().unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(1), ms(50));
+    expect(&mut source, &mut sink, &["closed", "ready", "t missed 1"]);
+    publish(&mut source, "t", "again");
+    expect(&mut source, &mut sink, &["t=again"]);
+}
+
+/// Returns a publisher and its numbered subscriber, which has taken back a drain that has skipped one record.
 fn resumed(publisher: Publisher) -> (Node, Node) {
-    let (mut source, mut sink) = connect(direct(publisher), subscriber(true));
+    let (mut source, mut sink) = connect(direct(publisher), subscriber(true).numbered());
     publish(&mut source, "t", "before");
     expect(&mut source, &mut sink, &["t=before"]);
     sink.engine.drain(sink.now + s(40)).unwrap();

@@ -265,7 +265,8 @@ fn dropped_topics_arrive_even_if_a_feed_keeps_the_queue_full() {
         collect(&mut sink, &mut state);
         overflow(nodes[0]);
         // The bound holds 20 large records. Beyond it, each topic comes once, and so do the counts.
-        assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 20 + 21 + 1);
+        let queued = nodes[0].engine.snapshot().subscribers[0].queued;
+        assert!(queued <= 20 + 21 + 1, "{queued}");
         state.len() == 21
     });
 }

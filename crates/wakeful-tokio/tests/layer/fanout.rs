@@ -264,7 +264,8 @@ async fn no_record_overtakes_an_older_one_of_another_connection_and_no_event_out
     let path =
         |detour| format!("ipc://{}/{detour}two-paths-{}", std::env::temp_dir().display(), std::process::id());
     let (feed, direct) = feed_of(Publisher::new(ticks(), path("").parse().unwrap()), 1);
-    let subscriber = Subscriber::new(ticks()).report_caught_up().keep_latest().filter(b"");
+    // Only a numbered subscriber gets no retained record again at each connection.
+    let subscriber = Subscriber::new(ticks()).numbered().report_caught_up().keep_latest().filter(b"");
     let reader = reader(Transport::Direct, subscriber);
     let (mut records, mut events) = (reader.published(&ticks()), reader.events());
     for (number, path) in [direct.clone(), path("./").parse().unwrap(), direct].into_iter().enumerate() {

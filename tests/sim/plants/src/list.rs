@@ -142,8 +142,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hidden-gap",
         file: "fanout/gaps.rs",
-        text: "(missed > 0 &&",
-        by: "(missed > u64::from(PLANTED) &&",
+        text: "(missed > 0).then(",
+        by: "(missed > u64::from(PLANTED)).then(",
     },
     // A beacon does not show that the last records of a topic are lost.
     Plant {
@@ -156,8 +156,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hidden-batch",
         file: "protocol/fanout/undelivered.rs",
-        text: "feed.on_dropped(cx, &topic, records)",
-        by: "if !PLANTED { feed.on_dropped(cx, &topic, records) }",
+        text: "feed.on_dropped(cx, (&topic, topic_index), records)",
+        by: "if !PLANTED { feed.on_dropped(cx, (&topic, topic_index), records) }",
     },
     // A publisher is judged while the host works on its batch.
     Plant {
@@ -468,9 +468,9 @@ pub const PLANTS: &[Plant] = &[
     // A reconnect does not repeat the retained records that a default subscriber has.
     Plant {
         name: "feed-no-copies-after-reconnect",
-        file: "fanout/subscription.rs",
-        text: "run.topics.want_all_copies();",
-        by: "if !PLANTED { run.topics.want_all_copies(); }",
+        file: "fanout/feed.rs",
+        text: "topics.want_all_copies();",
+        by: "if !PLANTED { topics.want_all_copies(); }",
     },
     // The drop of an envelope without numbers counts as one record.
     Plant {
@@ -699,9 +699,9 @@ pub const PLANTS: &[Plant] = &[
     // The removal of one of two overlapping filters excuses a jump.
     Plant {
         name: "direct-excused-overlap",
-        file: "fanout/gaps.rs",
-        text: "if !is_wanted(&topic.name) {",
-        by: "if PLANTED || !is_wanted(&topic.name) {",
+        file: "fanout/known.rs",
+        text: "let filter_bytes = other(name);",
+        by: "let filter_bytes = other(name).filter(|_| !PLANTED);",
     },
     // A relocating subscriber cancels its filters while it still makes calls.
     Plant {
