@@ -38,8 +38,6 @@ pub(super) struct Reader<'a> {
     /// Whether its connection has caught up, and whether a drain has touched it.
     has_caught_up: bool,
     has_drained: bool,
-    /// Whether it has resumed a drain before its present connection was ready.
-    has_resumed_in_dial: bool,
     /// The last run of the publisher that this subscriber has met.
     known_run: Option<usize>,
     has_reconnected: bool,
@@ -77,7 +75,6 @@ impl<'a> Reader<'a> {
             has_publisher: false,
             has_caught_up: false,
             has_drained: false,
-            has_resumed_in_dial: false,
             known_run: None,
             has_reconnected: false,
             has_failed_as_numbered: false,
@@ -150,7 +147,6 @@ impl<'a> Reader<'a> {
     fn resume(&mut self, engine: &mut Engine) {
         engine.resume_registration(&Registration::Subscriber(channel())).unwrap();
         self.note(format_args!("resumes"));
-        self.has_resumed_in_dial |= !self.has_publisher;
         self.book().resume();
         self.note_request();
         self.life = Life::Serving;
@@ -180,8 +176,8 @@ impl<'a> Reader<'a> {
             LostReason::Orderly => book.reports_gaps && stops_at.is_some(),
             LostReason::Transport => self.plan.has_resets || stops_at.is_some(),
             LostReason::Unregistered => matches!(self.life, Life::Unregistered),
-            // A classic subscriber shows by a reconnect that a drain has skipped records. Until its handshake, a default one is classic.
-            LostReason::Closed => !book.reports_gaps && self.has_drained || self.has_resumed_in_dial,
+            // Unless it is numbered, a subscriber shows by a reconnect that a drain has skipped records.
+            LostReason::Closed => self.has_drained && self.plan.readers[self.index].0 != Numbering::Numbered,
             _ => book.must_fail,
         };
         assert!(has_cause, "node {} has lost a healthy publisher as {reason:?}", self.index + 1);
@@ -194,7 +190,7 @@ impl<'a> Reader<'a> {
         if let Life::Draining(counts) = &mut self.life {
             *counts = None;
         }
-        (self.has_publisher, self.has_caught_up, self.has_resumed_in_dial) = (false, false, false);
+        (self.has_publisher, self.has_caught_up) = (false, false);
     }
 }
 
