@@ -315,8 +315,8 @@ pub enum RegisterError {
         "libzmq cannot retain records: choose the direct transport (`Transport::Direct`, `--transport direct`)"
     )]
     RetainNeedsDirect,
-    /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is [classic](crate::Subscriber::classic), or on
-    /// libzmq and not [numbered](crate::Subscriber::numbered).
+    /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is
+    /// [classic](crate::Subscriber::classic), or on libzmq and not [numbered](crate::Subscriber::numbered).
     #[error("report_caught_up needs sequence numbers: leave out `classic`, and on libzmq set `numbered`")]
     CatchUpNeedsNumbered,
     /// A subscriber has no [`filter`](crate::Subscriber::filter), and so would receive nothing.
@@ -334,7 +334,8 @@ pub enum RegisterError {
         "the queues of the direct transport count bytes: set `queue_bytes_max` instead of `queue_records_max`; a subscriber without `keep_latest` needs neither"
     )]
     QueueRecordsNeedsLibzmq,
-    /// A publisher or a subscriber on libzmq has [`queue_bytes_max`](crate::Publisher::queue_bytes_max), but no limit on a record.
+    /// A publisher or a subscriber on libzmq has [`queue_bytes_max`](crate::Publisher::queue_bytes_max), but no limit
+    /// on a record.
     #[error("the queues of libzmq count records, so `queue_bytes_max` needs `message_bytes_max`")]
     QueueBytesNeedsMessageBytes,
     /// A subscriber has [`backpressure`](crate::Subscriber::backpressure), which keeps every record, and
@@ -435,8 +436,8 @@ pub enum SendError {
     /// only if the client has announced support for that in its handshake.
     #[error("the other end does not take this kind of call")]
     Unsupported,
-    /// A topic of a [numbered](crate::Publisher::numbered) publisher is longer than [`TOPIC_BYTES_MAX`], or the publisher already has [`TOPICS_MAX`]
-    /// other topics.
+    /// A topic of a [numbered](crate::Publisher::numbered) publisher is longer than [`TOPIC_BYTES_MAX`], or the
+    /// publisher already has [`TOPICS_MAX`] other topics.
     #[error("a numbered publisher has at most {TOPICS_MAX} topics, each of at most {TOPIC_BYTES_MAX} bytes")]
     TopicLimit,
     /// The record would exceed the bound of [`retain_latest`](crate::Publisher::retain_latest), and was not published.

@@ -86,8 +86,8 @@ pub fn topics_left(outbox: &Outbox<'_>, channel: &ChannelName) -> usize {
     publishing::topics(&outbox.core, channel).map_or(0, |topics| TOPICS_MAX - topics.len())
 }
 
-/// Returns whether the record that the host is handling comes from a [numbered](crate::Publisher::numbered) publisher, whose topics
-/// are limited. A sequence number does not show that, because an agreed connection has those too.
+/// Returns whether the record that the host is handling comes from a [numbered](crate::Publisher::numbered) publisher,
+/// whose topics are limited. A sequence number does not show that, because an agreed connection has those too.
 pub fn is_publisher_numbered(outbox: &Outbox<'_>) -> bool {
     let connection = outbox.core.receiving.published.and_then(|(index, _)| outbox.core.table.get(index));
     connection.is_some_and(|it| it.feed_is(|feed| feed.format() == Format::Numbered))

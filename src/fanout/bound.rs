@@ -5,10 +5,11 @@ use crate::wire::numbered::TOPICS_MAX;
 /// What a message costs besides its bytes: its entries in the store and in a queue, and the allocator's overhead. With less,
 /// a queue of tiny messages would take more memory than its bound. With more, 50,000 records of 1 KiB would not fit 64 MiB.
 const OVERHEAD_BYTES: usize = 256;
-/// The default bound. Less would drop smaller bursts. More would let a slow subscriber fall further behind, and tie up more memory.
+/// The default bound. Less would drop smaller bursts. More would let a slow subscriber fall further behind, and tie up
+/// more memory.
 const QUEUE_BYTES_DEFAULT: u64 = 64 << 20;
-/// The default bound under `keep_latest`. A queue then has one record of each topic, and one that does not fit stays stale, so this
-/// is generous.
+/// The default bound under `keep_latest`. A queue then has one record of each topic, and one that does not fit stays
+/// stale, so this is generous.
 pub(crate) const LATEST_BYTES_DEFAULT: u64 = 1 << 30;
 /// The most messages of a queue under `keep_latest`: all numbered topics, and some beacons.
 pub(crate) const LATEST_MESSAGES_MAX: u32 = TOPICS_MAX as u32 + 2_000;

@@ -1,5 +1,5 @@
-//! A value for each topic, by its index. Pages are allocated one by one, and grow as needed, whereas growing a hash table would take one long
-//! step.
+//! A value for each topic, by its index. Pages are allocated one by one, and grow as needed, whereas growing a hash
+//! table would take one long step.
 
 /// The topics of one page. With more, a single new topic would allocate more. With fewer, the list of pages would be
 /// longer.

@@ -1,12 +1,13 @@
 //! A *feed* is a subscriber's side of its connection to one publisher. It checks each frame, and decides which records the host gets.
 //!
-//! Fanout has no handshake beyond ZeroMQ's, in which the ends agree on a [`Format`]. A publisher is ready at its first valid frame, and an invalid frame ends the connection.
+//! Fanout has no handshake beyond ZeroMQ's, in which the ends agree on a [`Format`]. A publisher is ready at its first
+//! valid frame, and an invalid frame ends the connection.
 //!
-//! A *classic* connection has only records and beacons, and a plain ZeroMQ PUB socket sends only records. On any other, each frame
-//! but the beacon is an *envelope*. It names the publisher's *run*, a random id of its registration. Most envelopes have records of one
-//! topic with their sequence numbers, or the *counts* of records that the topics have had. If a topic's last record was number 7, then
-//! record 10 shows a gap of two, and so does a count of 9. On the direct transport, a publisher also names each topic that it drops
-//! (`losses.rs`).
+//! A *classic* connection has only records and beacons, and a plain ZeroMQ PUB socket sends only records. On any other,
+//! each frame but the beacon is an *envelope*. It names the publisher's *run*, a random id of its registration. Most
+//! envelopes have records of one topic with their sequence numbers, or the *counts* of records that the topics have
+//! had. If a topic's last record was number 7, then record 10 shows a gap of two, and so does a count of 9. On the
+//! direct transport, a publisher also names each topic that it drops (`losses.rs`).
 //!
 //! Each new record that matches a filter must be delivered or reported as a gap. The expected number advances when an envelope is
 //! handled, which is before its delivery. So no later number reveals a record that is discarded here, and each such path reports the
@@ -19,7 +20,8 @@
 //!
 //! A host that dials two addresses of a publisher gets two feeds of the same run. Their delays differ, so merging their
 //! sequence numbers would show false gaps. Therefore only one is *active*. The others are *standbys*, whose records and counts are read
-//! and ignored. A standby takes over at its next envelope or beacon once the active connection has ended, or has been silent for 6 s.
+//! and ignored. A standby takes over at its next envelope or beacon once the active connection has ended, or has been
+//! silent for 6 s.
 
 mod catching_up;
 mod draining;
@@ -222,8 +224,8 @@ impl<R: Record> Feed<R> {
     /// publisher knows every filter. A record proves only that the publisher knows one.
     ///
     /// An XPUB that `greets` each subscription under its topic would answer the beacon's filter with a malformed beacon. Once that has
-    /// happened, a subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful publisher
-    /// would take it for a plain SUB, and not cap TCP's retransmissions.
+    /// happened, a subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful
+    /// publisher would take it for a plain SUB, and not cap TCP's retransmissions.
     ///
     /// If the subscriber `has_own_drain`, the feed sets none of the host's filters, and begins as drained.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, greets: bool, has_own_drain: bool) {
@@ -308,9 +310,9 @@ impl<R: Record> Feed<R> {
 
     /// Checks a record of a classic connection.
     ///
-    /// A numbered publisher that cannot agree shows only by its envelopes. All its records are envelopes, so the first one tells, and
-    /// no later payload of a classic publisher can end the connection. Behind a proxy, it may be one of several publishers, and then
-    /// shows by its status.
+    /// A numbered publisher that cannot agree shows only by its envelopes. All its records are envelopes, so the first
+    /// one tells, and no later payload of a classic publisher can end the connection. Behind a proxy, it may be one of
+    /// several publishers, and then shows by its status.
     #[inline]
     fn check_record<'a>(&mut self, frame: Frame<'_>, bytes_max: usize) -> Result<FrameKind<'a>, Fault> {
         let is_first = !std::mem::replace(&mut self.has_record, true);
@@ -422,8 +424,8 @@ impl<R: Record> Feed<R> {
         self.active_run(subscriber).map(|run| subscriber.topics(run))
     }
 
-    /// Accounts for records that were read, but that the host does not get because the connection has ended. A classic connection
-    /// only counts them, and any other reports them as a gap. A retained copy counts as no record.
+    /// Accounts for records that were read, but that the host does not get because the connection has ended. A classic
+    /// connection only counts them, and any other reports them as a gap. A retained copy counts as no record.
     #[cold]
     pub(crate) fn on_dropped(
         &mut self,
@@ -492,8 +494,8 @@ impl<R: Record> Feed<R> {
         self.is_standby = true;
     }
 
-    /// Notes an envelope that a standby ignores. No count could later reveal its records without a number, so it keeps a tally of those
-    /// that have come since the active feed fell silent.
+    /// Notes an envelope that a standby ignores. No count could later reveal its records without a number, so it keeps
+    /// a tally of those that have come since the active feed fell silent.
     pub(crate) fn note_ignored(&mut self, cx: &mut Context<'_>, content: Content<'_>) {
         let Some(heard_at) = self.run.and_then(|run| cx.subscriber.heard_at(run)) else { return };
         let records = match content {
@@ -513,8 +515,8 @@ impl<R: Record> Feed<R> {
         Some(self.conflation()?.hand_over(held()))
     }
 
-    /// Makes this feed the active one, with the records that were `waiting` in the `previous` one. A former standby asks for all retained
-    /// records again, because it may have ignored some that its predecessor never brought.
+    /// Makes this feed the active one, with the records that were `waiting` in the `previous` one. A former standby
+    /// asks for all retained records again, because it may have ignored some that its predecessor never brought.
     pub(crate) fn take_over(&mut self, cx: &mut Context<'_>, previous: Path, waiting: Option<Conflation<R>>) {
         if let Some(waiting) = waiting {
             self.conflation = Some(Box::new(waiting));
@@ -538,8 +540,8 @@ impl<R: Record> Feed<R> {
         }
     }
 
-    /// Asks an agreed publisher for the counts of all topics that match, which it sends only on request. Returns whether they will
-    /// come, at the latest before the marker of a drain.
+    /// Asks an agreed publisher for the counts of all topics that match, which it sends only on request. Returns
+    /// whether they will come, at the latest before the marker of a drain.
     fn ask_for_counts(&self, cx: &mut Context<'_>) -> bool {
         let asks = self.format == Format::Agreed && cx.is_live && !self.is_cancelled();
         if asks {

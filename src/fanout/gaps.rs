@@ -143,7 +143,8 @@ impl Interest {
 struct Topic {
     /// How many records the topic has had, as far as they were delivered, reported or not wanted.
     seen: u64,
-    /// Those that were passed over before the first record, or before the first behind the marker of a filter that has come back.
+    /// Those that were passed over before the first record, or before the first behind the marker of a filter that has
+    /// come back.
     excused: Range<u64>,
     interest: Interest,
     /// Whether the host has missed the last of them, or has removed its filter since. It then wants a retained copy.
@@ -192,7 +193,8 @@ impl Topics {
     }
 
     /// Adds a topic whose first record has arrived, behind `before` that have not. Those are a gap only if the topic
-    /// `was_always_wanted`, and as far as they have followed its first count. A filter of `filter_bytes` matches it, if any does.
+    /// `was_always_wanted`, and as far as they have followed its first count. A filter of `filter_bytes` matches it, if
+    /// any does.
     pub(super) fn learn(
         &mut self,
         (index, name): (u32, &[u8]),
@@ -254,7 +256,8 @@ impl Topics {
         let topic = self.known.value(slot);
         let wanted_from = before.max(topic.excused.start);
         let missed = if wanted_from < topic.excused.end && topic.interest == Interest::Continuous {
-            // Under `keep_latest`, the record that has replaced this envelope has come ahead of its name, and has excused too much.
+            // Under `keep_latest`, the record that has replaced this envelope has come ahead of its name, and has
+            // excused too much.
             std::mem::replace(&mut topic.excused.end, wanted_from) - wanted_from
         } else {
             let has_jumped = before > topic.seen;

@@ -1,8 +1,9 @@
-//! The topics that a subscriber knows of one run, with a value for each. This module knows names and filters, but no sequence number.
+//! The topics that a subscriber knows of one run, with a value for each. This module knows names and filters, but no
+//! sequence number.
 //!
-//! A feed may have a new topic for each record, and a subscriber may match few of its publisher's topics. So the topics lie densely,
-//! and a new one allocates nothing of its own. Each is listed under one filter that matches it, or else under the one that has matched it
-//! last. So a change of filters visits only the topics that it may concern.
+//! A feed may have a new topic for each record, and a subscriber may match few of its publisher's topics. So the topics
+//! lie densely, and a new one allocates nothing of its own. Each is listed under one filter that matches it, or else
+//! under the one that has matched it last. So a change of filters visits only the topics that it may concern.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use super::by_topic::ByTopic;
 
 /// Stands for a known topic.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(u32);
 
 #[derive(Debug)]
@@ -145,11 +146,13 @@ impl<T> Known<T> {
             found.extend(self.unwanted.remove(&longer.clone()).unwrap_or_default().slots);
         }
         extend(&mut self.by_filter, prefix, &found);
-        found.into_iter().for_each(|slot| change(self.value(slot)));
+        for slot in found {
+            change(self.value(slot));
+        }
     }
 
-    /// Follows the removal of a filter, and calls `change` for each topic that is left without any. `other` returns the length of
-    /// another filter that matches a topic.
+    /// Follows the removal of a filter, and calls `change` for each topic that is left without any. `other` returns the
+    /// length of another filter that matches a topic.
     pub(super) fn remove_filter(
         &mut self,
         prefix: &[u8],

@@ -1,15 +1,16 @@
 //! Tells a subscriber of the drops that no sequence number would reveal. Each leaves a [`Loss`] in its place in the queue:
 //!
-//! * **The first envelope of a topic.** Only records carry a topic's name, so the subscriber could otherwise report no gap for a topic
-//!   of which it gets nothing. To the subscriber, the *name* is like the envelope without its records: it learns the topic, and from
-//!   which number on it misses records. Later numbers and counts then reveal the drops, as for any topic.
+//! * **The first envelope of a topic.** Only records carry a topic's name, so the subscriber could otherwise report no
+//!   gap for a topic of which it gets nothing. To the subscriber, the *name* is like the envelope without its records:
+//!   it learns the topic, and from which number on it misses records. Later numbers and counts then reveal the drops,
+//!   as for any topic.
 //! * **Records without a number.** Their topics are unbounded, so they are only counted.
 //!
 //! A loss keeps its place, so it also precedes a marker and the stop notice.
 //!
-//! A frozen subscriber can be owed the name of every topic. So a queue holds losses in *lists*, where a name takes 2 to 6 bytes: the
-//! difference to the index of the name before it, and the number of earlier records, both as varints. A list becomes a message only
-//! when the link has taken all before it.
+//! A frozen subscriber can be owed the name of every topic. So a queue holds losses in *lists*, where a name takes 2 to
+//! 6 bytes: the difference to the index of the name before it, and the number of earlier records, both as varints. A
+//! list becomes a message only when the link has taken all before it.
 
 use super::topic_table::TopicTable;
 use crate::wire::numbered::{Dropped, ENVELOPE_BYTES_MAX, Place, RECORDS_AT, STATUS_TOPIC};

@@ -1,9 +1,9 @@
 //! The queue to one subscriber: the messages that its socket has not taken in full. A full queue drops the newest
 //! messages (tail drop).
 //!
-//! Any rule that judged each message alone would starve one size: small messages take the room that a large one waits for, or a
-//! large one takes the last room before each small one. So a queue alternates (hysteresis). It takes messages of any size until it
-//! has reached its bound, and then drops all records until it is half empty.
+//! Any rule that judged each message alone would starve one size: small messages take the room that a large one waits
+//! for, or a large one takes the last room before each small one. So a queue alternates (hysteresis). It takes messages
+//! of any size until it has reached its bound, and then drops all records until it is half empty.
 //!
 //! | message | a queue takes it |
 //! |---|---|
@@ -47,8 +47,8 @@ use crate::wire::zmtp;
 /// A queue has a *backlog* from its bound divided by this. With a shorter one, the passing queue of a healthy subscriber would
 /// cause cuts and large rounds. With a longer one, a queue that fills up would not be enough to make another stale.
 const BACKLOG_DIVISOR: usize = 8;
-/// The most names in a queue. A topic is named again only after a change of filters, so only a subscriber that keeps changing them
-/// and reads nothing can be owed more.
+/// The most names in a queue. A topic is named again only after a change of filters, so only a subscriber that keeps
+/// changing them and reads nothing can be owed more.
 const NAMES_MAX: usize = 4 * TOPICS_MAX;
 
 /// A published message that the socket has not taken in full.
@@ -171,8 +171,8 @@ impl Queue {
         }
     }
 
-    /// Under `keep_latest`, returns the index of the message that a new one replaces. Records may grow, but not the queue beyond twice
-    /// its bound.
+    /// Under `keep_latest`, returns the index of the message that a new one replaces. Records may grow, but not the
+    /// queue beyond twice its bound.
     #[inline]
     fn replaceable(&self, Offer { message, contents, .. }: &Offer<'_>, store: &Store) -> Option<usize> {
         let (topics, keys) = (self.topics.as_ref().filter(|_| contents.records > 0)?, self.entries.keys());

@@ -1,15 +1,16 @@
-//! Chooses the counts for one agreed connection. A *count* says how many records a topic has had, and so reveals the loss of a topic's
-//! last records, which no later sequence number would.
+//! Chooses the counts for one agreed connection. A *count* says how many records a topic has had, and so reveals the
+//! loss of a topic's last records, which no later sequence number would.
 //!
 //! The connection itself loses nothing, so the subscriber lacks a count in only two cases:
 //!
 //! * Its queue has dropped a record of the topic. One bit for each topic notes that.
-//! * It was away, or has ignored this connection for another. It then asks for a *full* recount, of all topics that it matches.
+//! * It was away, or has ignored this connection for another. It then asks for a *full* recount, of all topics that it
+//!   matches.
 //!
 //! A *recount* is a pass over the topics by their indexes, in steps. So a feed without losses carries no counts at all.
 
-/// The most topics, or words of 64 bits, that one step visits. More would lengthen the step. With fewer, the counts would take more
-/// envelopes.
+/// The most topics, or words of 64 bits, that one step visits. More would lengthen the step. With fewer, the counts
+/// would take more envelopes.
 const VISITS_MAX: usize = 1_024;
 
 #[derive(Default)]
@@ -65,8 +66,8 @@ impl Recount {
         (self.pass, self.has_drops) = (Some(Pass { next_topic: 0, is_full: true }), false);
     }
 
-    /// Takes one step of the pass, and calls `send` with each topic whose count is due, until that returns false. The publisher has this many `topics`, and the
-    /// subscriber `wants` some.
+    /// Takes one step of the pass, and calls `send` with each topic whose count is due, until that returns false. The
+    /// publisher has this many `topics`, and the subscriber `wants` some.
     pub(crate) fn step(
         &mut self,
         topics: usize,

@@ -1,5 +1,5 @@
-//! What all feeds of a subscriber share: its filters, and the *runs* (lifetimes) of its publishers that number their records. `gaps.rs`
-//! follows the topics of each run.
+//! What all feeds of a subscriber share: its filters, and the *runs* (lifetimes) of its publishers that number their
+//! records. `gaps.rs` follows the topics of each run.
 //!
 //! Dials, added filters and removed filters get *stamps* from one logical clock, which tell their order.
 
@@ -19,8 +19,8 @@ use crate::wire::agreement::Numbering;
 
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
-/// The most memory of those runs together. With more, a publisher with unique topics would cost more after its restarts. With less,
-/// the restart of one publisher would sooner hide the gaps of others that are away.
+/// The most memory of those runs together. With more, a publisher with unique topics would cost more after its
+/// restarts. With less, the restart of one publisher would sooner hide the gaps of others that are away.
 const ABSENT_BYTES_MAX: usize = 8 << 20;
 /// A second path to a publisher takes over if the first has brought nothing for this watched time. A working path brings
 /// a beacon every 5 s, so with less, the paths of a quiet channel would keep changing roles. With more, records would be
@@ -191,7 +191,8 @@ impl Subscription {
         self.runs.binary_search_by_key(&run, |it| it.id).ok()
     }
 
-    /// Adds a run, and returns its index. While the runs without a connection are too many or too large, forgets the longest silent one.
+    /// Adds a run, and returns its index. While the runs without a connection are too many or too large, forgets the
+    /// longest silent one.
     #[cold]
     fn add_run(&mut self, run: Run, is_up: &dyn Fn(Path) -> bool) -> usize {
         loop {

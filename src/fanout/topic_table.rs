@@ -1,7 +1,8 @@
 //! The topics of one run of a publisher, with the number of records that each has had.
 //!
-//! Every default publisher has this table, even one that puts a unique id into each topic. So the table is bounded, a new topic
-//! allocates nothing of its own, and a topic that finds no room is only left without numbers. A topic takes its name and 32 bytes.
+//! Every default publisher has this table, even one that puts a unique id into each topic. So the table is bounded, a
+//! new topic allocates nothing of its own, and a topic that finds no room is only left without numbers. A topic takes
+//! its name and 32 bytes.
 
 use crate::collections::bytes::are_equal;
 use crate::collections::route_hash::RouteHashes;
@@ -11,8 +12,8 @@ use crate::wire::numbered::{COUNTS_MAX, Sequence, Source, TOPIC_BYTES_MAX, TOPIC
 const INDEX_MASK: u32 = 2 * TOPICS_MAX as u32 - 1;
 const EMPTY: u32 = 0;
 const SLOTS_MIN: usize = 8;
-/// How many topics the hash table takes that grows. With more, its last rehash would be a longer step. With fewer, more publishers would
-/// need the large one.
+/// How many topics the hash table takes that grows. With more, its last rehash would be a longer step. With fewer, more
+/// publishers would need the large one.
 const EARLY_TOPICS: usize = 4_096;
 
 const _: () = assert!(TOPICS_MAX.is_power_of_two() && TOPICS_MAX * TOPIC_BYTES_MAX <= u32::MAX as usize);
@@ -34,9 +35,9 @@ pub(crate) struct TopicTable {
     entries: Vec<TopicEntry>,
     /// The names, back to back.
     names: Vec<u8>,
-    /// Two hash tables with linear probing, each at most half full. The standard one would own a copy of each name, and stop a call for
-    /// milliseconds to grow. The first grows while it is small. The second is empty until that is full, and then has room for all
-    /// further topics, in memory that the system provides only as it is used.
+    /// Two hash tables with linear probing, each at most half full. The standard one would own a copy of each name, and
+    /// stop a call for milliseconds to grow. The first grows while it is small. The second is empty until that is full,
+    /// and then has room for all further topics, in memory that the system provides only as it is used.
     early: Vec<u32>,
     later: Vec<u32>,
     hashes: RouteHashes,
@@ -130,8 +131,8 @@ impl TopicTable {
         }
     }
 
-    /// Returns how many envelopes the counts of all topics take. Even without a topic there is one, because a numbered subscriber takes
-    /// a beacon before any envelope for the sign of a classic publisher.
+    /// Returns how many envelopes the counts of all topics take. Even without a topic there is one, because a numbered
+    /// subscriber takes a beacon before any envelope for the sign of a classic publisher.
     pub(crate) fn count_envelopes(&self) -> usize {
         self.len().div_ceil(COUNTS_MAX).max(1)
     }
@@ -143,8 +144,8 @@ impl TopicTable {
         self.source.emit_counts(first as u32, entries.iter().map(|entry| &entry.count), envelope);
     }
 
-    /// Writes the short envelope that makes the publisher ready at a new subscriber. It has only the count 0 of the next unused index,
-    /// which tells the subscriber which topics it sees from their start.
+    /// Writes the short envelope that makes the publisher ready at a new subscriber. It has only the count 0 of the
+    /// next unused index, which tells the subscriber which topics it sees from their start.
     pub(crate) fn emit_announcement(&self, envelope: &mut Vec<u8>) {
         match self.len() {
             TOPICS_MAX => self.source.emit_counts(0, &[], envelope),

@@ -335,8 +335,9 @@ pub enum Event<'a> {
         /// The publisher's [run](crate::Sequence::run). Drop any state that you have from another run at this endpoint.
         run: u64,
     },
-    /// A publisher will never cause [`Event::CaughtUp`], because its connection is classic, uses libzmq or passes a ZeroMQ proxy.
-    /// Its records arrive as usual. This follows [`Event::PublisherReady`] for a subscriber that [asks](crate::Subscriber::report_caught_up).
+    /// A publisher will never cause [`Event::CaughtUp`], because its connection is classic, uses libzmq or passes a
+    /// ZeroMQ proxy. Its records arrive as usual. This follows [`Event::PublisherReady`] for a subscriber that
+    /// [asks](crate::Subscriber::report_caught_up).
     #[non_exhaustive]
     CatchUpUnsupported {
         /// The publisher.

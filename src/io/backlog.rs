@@ -9,7 +9,8 @@ use std::ops::Add;
 pub struct Backlog {
     /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.
     pub bytes: u64,
-    /// The records in the queues of publishers, and at least 1 for each that is not empty. To add up their sizes would take a pass over each queue.
+    /// The records in the queues of publishers, and at least 1 for each that is not empty. To add up their sizes would
+    /// take a pass over each queue.
     pub published: u64,
     /// How much of the oldest messages is written.
     pub published_written: u64,

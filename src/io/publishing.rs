@@ -22,8 +22,8 @@ impl Io {
             .map_err(|_| Unpublished::NoSocket)
     }
 
-    /// Publishes a record on the direct transport, where it may wait for a flush. No queue drops one that `is_lossless`. If that is
-    /// refused for lack of room, [`SocketEvent::Writable`] follows.
+    /// Publishes a record on the direct transport, where it may wait for a flush. No queue drops one that
+    /// `is_lossless`. If that is refused for lack of room, [`SocketEvent::Writable`] follows.
     #[inline]
     pub(crate) fn publish(
         &mut self,

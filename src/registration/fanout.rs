@@ -143,8 +143,9 @@ impl Publisher {
         self
     }
 
-    /// Sets the largest record that [`publish`](crate::Engine::publish) accepts, topic and parts together, in bytes. 0 means no limit
-    /// and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN).
+    /// Sets the largest record that [`publish`](crate::Engine::publish) accepts, topic and parts together, in bytes. 0
+    /// means no limit and is the default. Any other limit must be at least
+    /// [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN).
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
         self.common.message_bytes_max = bytes;
         self
@@ -268,10 +269,10 @@ impl Publisher {
 
 /// The settings of a subscriber, which receives one channel's records from one or more [`Publisher`]s.
 ///
-/// Give it at least one [`filter`](Self::filter), or [`filters_later`](Self::filters_later). Register it with [`Engine::subscribe`](crate::Engine::subscribe), and
-/// handle [`Event::Published`](crate::Event::Published). [The front page](crate#publish-and-subscribe) shows both ends.
-/// Its publishers come either from fixed endpoints or from [a service registry](crate::manual::discovery), never from
-/// both.
+/// Give it at least one [`filter`](Self::filter), or [`filters_later`](Self::filters_later). Register it with
+/// [`Engine::subscribe`](crate::Engine::subscribe), and handle [`Event::Published`](crate::Event::Published). [The
+/// front page](crate#publish-and-subscribe) shows both ends. Its publishers come either from fixed endpoints or from [a
+/// service registry](crate::manual::discovery), never from both.
 ///
 /// ```
 /// use wakeful::{ChannelName, Subscriber};
@@ -314,8 +315,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Creates a subscriber without publishers, filters or a limit on the size of records. The first list of publishers decides
-    /// whether the subscriber takes endpoints or descriptors from then on.
+    /// Creates a subscriber without publishers, filters or a limit on the size of records. The first list of publishers
+    /// decides whether the subscriber takes endpoints or descriptors from then on.
     pub fn new(channel: ChannelName) -> Self {
         Self {
             channel,
@@ -360,15 +361,16 @@ impl Subscriber {
         self
     }
 
-    /// Lets the subscriber begin without a filter, which is otherwise refused as a likely mistake. It learns which publishers are
-    /// alive, but receives no record until [`add_filter`](crate::Outbox::add_filter).
+    /// Lets the subscriber begin without a filter, which is otherwise refused as a likely mistake. It learns which
+    /// publishers are alive, but receives no record until [`add_filter`](crate::Outbox::add_filter).
     pub fn filters_later(mut self) -> Self {
         self.may_lack_filters = true;
         self
     }
 
-    /// Names the channel of the publishers, if that is meant to differ from this subscriber's. An engine has one subscriber for
-    /// each channel, so this lets it read one feed twice. Events still name the subscriber's own channel.
+    /// Names the channel of the publishers, if that is meant to differ from this subscriber's. An engine has one
+    /// subscriber for each channel, so this lets it read one feed twice. Events still name the subscriber's own
+    /// channel.
     ///
     /// A publisher of any other channel fails as [`RejectReason::ChannelMismatch`](crate::RejectReason::ChannelMismatch).
     pub fn publisher_channel(mut self, channel: ChannelName) -> Self {

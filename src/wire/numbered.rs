@@ -1,4 +1,5 @@
-//! The records of a fanout connection that is numbered, by a setting or by agreement (WIRE.md). Each has two frames: the topic, and an envelope.
+//! The records of a fanout connection that is numbered, by a setting or by agreement (WIRE.md). Each has two frames:
+//! the topic, and an envelope.
 
 use std::num::NonZeroU16;
 
@@ -71,9 +72,9 @@ pub struct Place {
 
 /// Returns the filters that a subscriber sets (`true`) and cancels before its own, if it expects envelopes.
 ///
-/// The first offers to confirm that the publisher was heard. The first change then finds out whether the publisher has markers. If so,
-/// one comes before all records. A publisher that knows neither takes them for filters, which cannot exceed its `filters_max` while no
-/// other is set.
+/// The first offers to confirm that the publisher was heard. The first change then finds out whether the publisher has
+/// markers. If so, one comes before all records. A publisher that knows neither takes them for filters, which cannot
+/// exceed its `filters_max` while no other is set.
 pub(crate) fn joining_filters() -> impl Iterator<Item = ([u8; 8], bool)> {
     [JOINING_FILTER, ChangeId::FIRST.filter()]
         .into_iter()
@@ -342,7 +343,8 @@ impl Source {
             .then_some(Single { place: (kind == RECORDS).then_some(place), record })
     }
 
-    /// Begins an envelope of records, which have no numbers without a `place`. [`batch::put`] with an empty head adds each record.
+    /// Begins an envelope of records, which have no numbers without a `place`. [`batch::put`] with an empty head adds
+    /// each record.
     #[inline(always)]
     pub fn begin_at(self, place: Option<Place>, out: &mut Vec<u8>) {
         let Place { topic, first } = place.unwrap_or(Place { topic: 0, first: 0 });

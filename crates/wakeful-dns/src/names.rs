@@ -76,15 +76,16 @@ impl Names {
     /// once this host's calls to it have ended. A new address is always dialled. While none of a name's peers is
     /// serving, the name is looked up at once, and then up to once a second.
     ///
-    /// Avoid this for a subscriber without sequence numbers, which could hear one publisher at both its old and its new address.
+    /// Avoid this for a subscriber without sequence numbers, which could hear one publisher at both its old and its new
+    /// address.
     pub fn sticky(mut self) -> Self {
         self.is_sticky = true;
         self
     }
 
     /// Dials the IPv6 addresses of a name only while none of its IPv4 addresses connects.
-    /// Use it for a subscriber without [sequence numbers](wakeful::PublisherInfo::reports_gaps), which cannot tell that two addresses
-    /// lead to one publisher, and would get each record twice.
+    /// Use it for a subscriber without [sequence numbers](wakeful::PublisherInfo::reports_gaps), which cannot tell that
+    /// two addresses lead to one publisher, and would get each record twice.
     ///
     /// When it switches back to IPv4, the subscriber can miss the records of one round trip.
     pub fn one_family(mut self) -> Self {

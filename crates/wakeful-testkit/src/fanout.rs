@@ -377,8 +377,8 @@ impl<T: Clone> From<T> for Queued<T> {
 
 /// Bounds a queue alike on both transports, of which one counts records and the other bytes.
 pub trait WithQueue: Sized {
-    /// Sets `queue_records_max` on libzmq. The direct transport gets the bytes that hold as many records of `record_bytes`, or else its
-    /// least bound. On both, a publisher holds twice the number of `records`.
+    /// Sets `queue_records_max` on libzmq. The direct transport gets the bytes that hold as many records of
+    /// `record_bytes`, or else its least bound. On both, a publisher holds twice the number of `records`.
     fn with_queue(self, records: u32, record_bytes: usize) -> Queued<Self>;
 }
 

@@ -66,7 +66,8 @@ pub fn has_rings() -> bool {
     std::env::var(TRANSPORT).is_ok_and(|name| name == "rings")
 }
 
-/// Returns whether all further engines of this test are on the direct transport, so that the ends of a feed agree on numbering.
+/// Returns whether all further engines of this test are on the direct transport, so that the ends of a feed agree on
+/// numbering.
 pub fn is_all_direct() -> bool {
     let is_run_direct =
         || matches!(std::env::var(TRANSPORT).as_deref(), Err(_) | Ok("direct" | "rings" | "tls"));

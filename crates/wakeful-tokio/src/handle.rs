@@ -282,8 +282,8 @@ impl Handle {
     ///
     /// A `Gap` among the [events](Self::events) reports each discard, unless the publisher
     /// [reports no gaps](wakeful::PublisherInfo::reports_gaps). Its topic is empty for records without a number.
-    /// `CaughtUp` appears there only when the records before it have left this queue, so read both streams. It is left out if its
-    /// publisher is lost first. Discarded records have left too, so your state is complete only if
+    /// `CaughtUp` appears there only when the records before it have left this queue, so read both streams. It is left
+    /// out if its publisher is lost first. Discarded records have left too, so your state is complete only if
     /// [`discarded`](Incoming::discarded) has not grown.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
         Incoming::open(self, queue_of(channel.into()))

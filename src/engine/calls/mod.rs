@@ -102,8 +102,8 @@ impl Outbox<'_> {
         confirmation::defer(&mut self.core, connection)
     }
 
-    /// Returns the `sequence` of the [`Event::Published`](crate::Event::Published) that this handler has got, for code that does not
-    /// see the event. It is `None` for any other event.
+    /// Returns the `sequence` of the [`Event::Published`](crate::Event::Published) that this handler has got, for code
+    /// that does not see the event. It is `None` for any other event.
     #[inline]
     pub fn sequence(&self) -> Option<Sequence> {
         let (connection, number) = self.core.receiving.published?;

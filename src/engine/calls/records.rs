@@ -216,13 +216,14 @@ calls!(
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
     /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
-    /// not connected, its record is dropped. The subscriber learns that by an [`Event::Gap`](crate::Event::Gap), and the direct
-    /// transport counts each drop for a connected subscriber in [`Counters`](crate::Counters).
+    /// not connected, its record is dropped. The subscriber learns that by an [`Event::Gap`](crate::Event::Gap), and
+    /// the direct transport counts each drop for a connected subscriber in [`Counters`](crate::Counters).
     ///
     /// # Errors
     ///
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop, or near the end of a drain.
-    /// `TooLarge` above the limit of the publisher, `TopicLimit` if it is [numbered](crate::Publisher::numbered), and `RetainLimit`.
+    /// `TooLarge` above the limit of the publisher, `TopicLimit` if it is [numbered](crate::Publisher::numbered), and
+    /// `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
         publishing::publish(&mut self.lend().core, channel, topic, parts, WhenFull::Drop)
     }
@@ -259,8 +260,9 @@ calls!(
     }
 
     /// Returns the sequence number of the last record that this host has published on a topic; before the first, that is 0. Send it
-    /// with a snapshot, so that a subscriber can compare it with those of [`Event::Published`](crate::Event::Published). Returns
-    /// `None` if this host does not publish on the channel, or [gives the topic no numbers](crate::manual::fanout#gaps).
+    /// with a snapshot, so that a subscriber can compare it with those of
+    /// [`Event::Published`](crate::Event::Published). Returns `None` if this host does not publish on the channel, or
+    /// [gives the topic no numbers](crate::manual::fanout#gaps).
     pub fn last_sequence(&self, channel: &ChannelName, topic: &[u8]) -> Option<Sequence> {
         publishing::topics(&self.core, channel)?.last_sequence(topic)
     }

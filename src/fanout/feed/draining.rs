@@ -16,9 +16,9 @@
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
 //!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
 //!    dead.
-//! 3. Unless the connection is classic, a publisher on the direct transport acknowledges the cancel with a *marker*, behind all that it had
-//!    queued. That end is exact at any pace and round trip. For any other stream, 200 ms without a record count as the
-//!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
+//! 3. Unless the connection is classic, a publisher on the direct transport acknowledges the cancel with a *marker*,
+//!    behind all that it had queued. That end is exact at any pace and round trip. For any other stream, 200 ms without
+//!    a record count as the end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
 //! 4. A marker can overtake records that wait under `keep_latest`. `Delivering` lasts until the host has got them.
 //!
 //! A subscriber with backpressure reads nothing ahead from a publisher with markers. Reading would release a producer
@@ -30,8 +30,8 @@
 //!
 //! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
 //! it has then missed records, and must be told. The one sign that covers every record and format is a reconnect, so
-//! the feed finishes the drain, and dials anew. Only a `numbered` subscriber can rely on sequence numbers instead. It just sets
-//! its filters again.
+//! the feed finishes the drain, and dials anew. Only a `numbered` subscriber can rely on sequence numbers instead. It
+//! just sets its filters again.
 
 use std::time::Duration;
 

@@ -128,8 +128,9 @@ impl Entries {
         old
     }
 
-    /// Lets `rewrite` decide on the entries from `from` on, for as long as `goes_on`. It gets each with the entry before it, and
-    /// returns the key that takes its place, if any. Returns the indexes that the removal has freed, counted as before it.
+    /// Lets `rewrite` decide on the entries from `from` on, for as long as `goes_on`. It gets each with the entry
+    /// before it, and returns the key that takes its place, if any. Returns the indexes that the removal has freed,
+    /// counted as before it.
     ///
     /// Each position beyond `from` moves, so the caller must pass the one that it keeps as `kept`.
     pub(super) fn rewrite(

@@ -66,8 +66,8 @@ impl Queue {
         if self.room.has_reserve { reserve_of(bound).saturating_sub(self.entries.sums().lossless) } else { 0 }
     }
 
-    /// Returns how much of the reserve is free. A new reserve is free at once, because a flood of large messages keeps the queue beyond
-    /// its bound for much of the time.
+    /// Returns how much of the reserve is free. A new reserve is free at once, because a flood of large messages keeps
+    /// the queue beyond its bound for much of the time.
     fn free_reserve(&self, bound: Bound) -> usize {
         self.reserved(bound).saturating_sub(self.room.accepted)
     }

@@ -41,7 +41,8 @@ pub(super) struct Round {
     pub(super) end: Position,
     /// What the round may weigh, if it has begun in overload.
     share: usize,
-    /// The queue's weight behind the last replayed message of any round. It is 0 if the queue has since lacked room, or been empty.
+    /// The queue's weight behind the last replayed message of any round. It is 0 if the queue has since lacked room, or
+    /// been empty.
     weight_after: usize,
 }
 

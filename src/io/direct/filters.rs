@@ -2,7 +2,8 @@
 //!
 //! Filters are prefixes, and are kept by their lengths. A match costs one look-up for each distinct length of filter,
 //! however many filters and subscribers there are. With the filters `EUR`, `USD` and `EUR/G`, the topic `EUR/USD` takes
-//! two: `EUR` and `EUR/U`. A length often has only one filter, such as the beacon's or the empty one, which then needs no hash.
+//! two: `EUR` and `EUR/U`. A length often has only one filter, such as the beacon's or the empty one, which then needs
+//! no hash.
 
 use std::collections::HashMap;
 

@@ -10,11 +10,11 @@
 //!                                            └─ full ──> dropped
 //! ```
 //!
-//! Each subscriber has agreed on a [`Format`] in its handshake. Classic ones get plain records, and the others envelopes, so there is
-//! a staging buffer for each of these two *forms*.
+//! Each subscriber has agreed on a [`Format`] in its handshake. Classic ones get plain records, and the others
+//! envelopes, so there is a staging buffer for each of these two *forms*.
 //!
-//! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several. A *control message*, such as a beacon, carries none. [`Queue`] decides what
-//! a slow subscriber loses.
+//! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several. A *control
+//! message*, such as a beacon, carries none. [`Queue`] decides what a slow subscriber loses.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
@@ -80,8 +80,8 @@ use crate::name::ChannelName;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::agreement::{Format, Numbering, Terms};
 
-/// A staging buffer with this many messages is emptied without waiting for a flush. With more, one step would queue more for each
-/// subscriber.
+/// A staging buffer with this many messages is emptied without waiting for a flush. With more, one step would queue
+/// more for each subscriber.
 const STAGING_MESSAGES_MAX: usize = 1_000;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
@@ -92,7 +92,8 @@ struct Recipient {
     /// Each filter with its [serial](Publisher::serial). Filters are not reference-counted, because libzmq's SUB sends
     /// every subscription to a prefix, but only the last cancellation.
     filters: BTreeMap<Prefix, u64>,
-    /// The serial of the newest filter or marker. The subscriber knows each topic that it wants and that has had a message since.
+    /// The serial of the newest filter or marker. The subscriber knows each topic that it wants and that has had a
+    /// message since.
     knows_since: u64,
     /// Whether the last filter command has added a new filter.
     is_adding_filters: bool,

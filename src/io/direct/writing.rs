@@ -16,8 +16,8 @@ use crate::io::shared::{Quota, Shared};
 use crate::io::socket::SocketId;
 
 impl Direct {
-    /// Lets `stage` add messages to a publisher's staging buffers, so that several share one write to each subscriber. If a buffer is
-    /// full then, writes for one step, and moves the remainder to the subscribers' queues.
+    /// Lets `stage` add messages to a publisher's staging buffers, so that several share one write to each subscriber.
+    /// If a buffer is full then, writes for one step, and moves the remainder to the subscribers' queues.
     #[inline]
     pub(in crate::io) fn publish(
         &mut self,

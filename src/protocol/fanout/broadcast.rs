@@ -1,7 +1,8 @@
 //! What a publisher sends on libzmq, whose PUB socket gives all subscribers the same bytes, and so cannot agree with any.
 //!
-//! A classic channel sends each record as one ZeroMQ message. On a numbered one, consecutive records of one topic share the open
-//! envelope, until it is full or the engine flushes. The open envelope must leave before any counts, or its records would seem lost.
+//! A classic channel sends each record as one ZeroMQ message. On a numbered one, consecutive records of one topic share
+//! the open envelope, until it is full or the engine flushes. The open envelope must leave before any counts, or its
+//! records would seem lost.
 
 use crate::collections::bytes::are_equal;
 use crate::io::{Io, Record, SocketId, Status, Unpublished};

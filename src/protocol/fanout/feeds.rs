@@ -22,7 +22,8 @@ pub(crate) fn feed_of(table: &mut Table, index: ConnectionIx) -> Option<&mut Fee
     sure(table.get_mut(index).and_then(|connection| connection.feed.as_deref_mut()))
 }
 
-/// Tells a feed what its publisher has said in the handshake, if that is complete. Returns the format that the feed expects then.
+/// Tells a feed what its publisher has said in the handshake, if that is complete. Returns the format that the feed
+/// expects then.
 pub(crate) fn learn_format(core: &mut Core, index: ConnectionIx) -> Format {
     let Some((connection, socket)) = core.table.with_socket(index) else { return Format::Classic };
     let feed = connection.feed.as_deref_mut();

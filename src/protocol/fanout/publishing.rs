@@ -1,7 +1,7 @@
 //! What a publisher sends, on either transport: records, beacons (heartbeats), and the notice that it has stopped.
 //!
-//! `io/direct/publisher.rs` does the rest on the direct transport, and `broadcast.rs` on libzmq. Unless a connection is classic, it lets
-//! its subscriber detect loss:
+//! `io/direct/publisher.rs` does the rest on the direct transport, and `broadcast.rs` on libzmq. Unless a connection is
+//! classic, it lets its subscriber detect loss:
 //!
 //! * Records travel in *envelopes*, which carry a sequence number for their topic.
 //! * *Counts* reveal the loss of a topic's last records, which no later sequence number would.

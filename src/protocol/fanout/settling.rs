@@ -67,7 +67,8 @@ fn settle_publisher(core: &mut Core, index: TopologyIx, now: ClockTime) -> bool 
     let Some((_, state)) = sure(core.topologies.publishing(index)) else { return false };
     let Some((changed_at, _)) = state.changed.take_if(|(_, due_at)| *due_at <= now) else { return true };
     let age = now.since(changed_at);
-    // Any other publisher announces itself to each subscriber alone, or not at all, and is done with the event for its last change.
+    // Any other publisher announces itself to each subscriber alone, or not at all, and is done with the event for its
+    // last change.
     let duration = if state.is_numbered { SETTLE_TIME } else { SETTLE_DELAY };
     let is_settling = age < duration;
     if is_settling {

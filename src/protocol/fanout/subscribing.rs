@@ -154,7 +154,8 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
     }
 }
 
-/// Returns the publisher of a record in `frame` if the host should get that record, and otherwise counts the record as discarded.
+/// Returns the publisher of a record in `frame` if the host should get that record, and otherwise counts the record as
+/// discarded.
 ///
 /// The publisher has filtered already, but that is not enough. A filter may have been removed since, and the beacon's
 /// filter also matches longer topics that begin with the same bytes.

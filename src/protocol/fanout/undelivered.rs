@@ -1,5 +1,5 @@
-//! Accounts for the records that an ended connection to a publisher leaves behind: those that were read, and unless it is classic also
-//! those in its socket. Their gaps come before `PublisherLost`.
+//! Accounts for the records that an ended connection to a publisher leaves behind: those that were read, and unless it
+//! is classic also those in its socket. Their gaps come before `PublisherLost`.
 
 use std::collections::BTreeMap;
 

@@ -75,8 +75,8 @@ impl Common {
         if self.keeps_latest { Bound::for_latest(self.bytes_max) } else { Bound::of(self.bytes_max) }
     }
 
-    /// Returns the bound of a subscriber's queue under `keep_latest`. That queue is the engine's own, so it counts real bytes on
-    /// both transports.
+    /// Returns the bound of a subscriber's queue under `keep_latest`. That queue is the engine's own, so it counts real
+    /// bytes on both transports.
     pub(super) fn latest_bound(self) -> Option<LatestBound> {
         self.keeps_latest.then(|| LatestBound {
             topics_max: self.records_max.unwrap_or(LATEST_MESSAGES_MAX),
@@ -89,25 +89,26 @@ impl Common {
 macro_rules! common_settings {
     ($($end:ident)+) => {$(
         impl $end {
-            /// Numbers the records even where the two ends cannot agree on that by themselves: on libzmq, behind a ZeroMQ proxy, and
-            /// with a peer that does not know the agreement. Two ends on the direct transport need no setting for
-            /// [gaps and sequence numbers](crate::manual::fanout#gaps).
+            /// Numbers the records even where the two ends cannot agree on that by themselves: on libzmq, behind a
+            /// ZeroMQ proxy, and with a peer that does not know the agreement. Two ends on the direct transport need no
+            /// setting for [gaps and sequence numbers](crate::manual::fanout#gaps).
             ///
-            /// A numbered publisher sends envelopes to every subscriber, so a plain SUB socket cannot read it. It refuses a topic of more
-            /// than [`TOPIC_BYTES_MAX`](crate::TOPIC_BYTES_MAX) bytes, and any beyond [`TOPICS_MAX`](crate::TOPICS_MAX). Each topic adds
-            /// 8 bytes to every beacon (its heartbeat).
+            /// A numbered publisher sends envelopes to every subscriber, so a plain SUB socket cannot read it. It
+            /// refuses a topic of more than [`TOPIC_BYTES_MAX`](crate::TOPIC_BYTES_MAX) bytes, and any beyond
+            /// [`TOPICS_MAX`](crate::TOPICS_MAX). Each topic adds 8 bytes to every beacon (its heartbeat).
             ///
-            /// A numbered subscriber fails with [`Failure::NotNumbered`](crate::Failure::NotNumbered) at a publisher that sends it no
-            /// numbers. After a reconnect, it gets only the [retained](Publisher::retain_latest) records that it lacks.
+            /// A numbered subscriber fails with [`Failure::NotNumbered`](crate::Failure::NotNumbered) at a publisher
+            /// that sends it no numbers. After a reconnect, it gets only the [retained](Publisher::retain_latest)
+            /// records that it lacks.
             #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {
                 self.common.numbering = Numbering::Always;
                 self
             }
 
-            /// Turns the agreement on numbering off, so that every connection of this end has the format of plain PUB and SUB sockets.
-            /// Lost records then go unnoticed, and a subscriber takes the records of any channel. It saves the memory for each topic, and up
-            /// to 34 bytes of each record on the wire.
+            /// Turns the agreement on numbering off, so that every connection of this end has the format of plain PUB
+            /// and SUB sockets. Lost records then go unnoticed, and a subscriber takes the records of any channel. It
+            /// saves the memory for each topic, and up to 34 bytes of each record on the wire.
             ///
             /// This and [`numbered`](Self::numbered) replace each other.
             pub fn classic(mut self) -> Self {
@@ -128,7 +129,8 @@ macro_rules! common_settings {
             /// [`note_skipped`](crate::Outbox::note_skipped).
             ///
             /// A publisher on the direct transport replaces the records that wait for a slow subscriber, whatever
-            /// that subscriber has set, and hands the kernel only a little in advance: 16 KiB, or more once a burst or record was larger. It counts them in
+            /// that subscriber has set, and hands the kernel only a little in advance: 16 KiB, or more once a burst or
+            /// record was larger. It counts them in
             /// [`Counters::published_replaced`](crate::Counters::published_replaced), which is part of
             /// `published_dropped`. libzmq's queues keep every record.
             ///
@@ -139,14 +141,16 @@ macro_rules! common_settings {
             ///
             /// # After a stall
             ///
-            /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh records. That
-            /// needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice as fast as the publisher
-            /// writes. At twenty times, a stall of 5 s is followed by about 250 ms without records of that publisher. Records that it
-            /// had read before the stall may still be delivered first. The wait is never longer than the stall, and a drain ends it.
+            /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh
+            /// records. That needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice
+            /// as fast as the publisher writes. At twenty times, a stall of 5 s is followed by about 250 ms without
+            /// records of that publisher. Records that it had read before the stall may still be delivered first. The
+            /// wait is never longer than the stall, and a drain ends it.
             ///
-            /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new ones. With 1,000
-            /// topics, the subscriber must then read about five times as fast as the publisher writes, or have a ring with room for
-            /// all records of the stall. A subscriber that cannot keep up at all may wait too, and then still gets old records.
+            /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new
+            /// ones. With 1,000 topics, the subscriber must then read about five times as fast as the publisher writes,
+            /// or have a ring with room for all records of the stall. A subscriber that cannot keep up at all may wait
+            /// too, and then still gets old records.
             ///
             /// If a subscriber's socket has filled during the stall,
             /// `Report::work_left` stays true while a newer record is under way. The host's loop then spins for up
@@ -164,8 +168,8 @@ macro_rules! common_settings {
                 self
             }
 
-            /// Sets the length of this end's queue for each connection on libzmq. Default 1,000; 2 to 1,000,000. A publisher holds up
-            /// to twice this number, so that a burst of this size always fits.
+            /// Sets the length of this end's queue for each connection on libzmq. Default 1,000; 2 to 1,000,000. A
+            /// publisher holds up to twice this number, so that a burst of this size always fits.
             ///
             /// The direct transport refuses this setting, because its queues count [bytes](Self::queue_bytes_max).
             #[doc(alias("hwm", "high-water mark", "ZMQ_SNDHWM", "ZMQ_RCVHWM"))]
@@ -177,14 +181,15 @@ macro_rules! common_settings {
             /// Bounds this end's queue for each connection to `bytes`, not counting the kernel's buffers. At least 16 KiB.
             ///
             /// **On the direct transport,** a publisher's default is 64 MiB, and a subscriber has a queue only with
-            /// [`keep_latest`](Self::keep_latest). Each record counts as its size plus about 300 bytes, which records of one topic share
-            /// if they are published in a row. The queue takes a record of any size while it holds less than `bytes`, so the last one
-            /// can exceed the bound. Once it has had to drop a record, it drops all records until it is half empty, so that no size is
-            /// starved. [The contract](crate::manual::contract#a-publishers-queues) has the memory that this takes.
+            /// [`keep_latest`](Self::keep_latest). Each record counts as its size plus about 300 bytes, which records
+            /// of one topic share if they are published in a row. The queue takes a record of any size while it holds
+            /// less than `bytes`, so the last one can exceed the bound. Once it has had to drop a record, it drops all
+            /// records until it is half empty, so that no size is starved. [The
+            /// contract](crate::manual::contract#a-publishers-queues) has the memory that this takes.
             ///
-            /// **libzmq counts records,** so there this setting needs [`message_bytes_max`](Self::message_bytes_max). Every record
-            /// counts as that, however small it is, and on a numbered channel as at least 32 KiB. `bytes` must have room for four
-            /// such records, and [`queue_records_max`](Self::queue_records_max) holds too.
+            /// **libzmq counts records,** so there this setting needs [`message_bytes_max`](Self::message_bytes_max).
+            /// Every record counts as that, however small it is, and on a numbered channel as at least 32 KiB. `bytes`
+            /// must have room for four such records, and [`queue_records_max`](Self::queue_records_max) holds too.
             pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
                 self.common.bytes_max = Some(bytes);
                 self

@@ -1,4 +1,5 @@
-//! Two ends on the direct transport agree on numbering, so a feed reports its losses with nothing set. `direct/agreement.rs` has the bytes.
+//! Two ends on the direct transport agree on numbering, so a feed reports its losses with nothing set.
+//! `direct/agreement.rs` has the bytes.
 
 use std::collections::BTreeMap;
 
@@ -71,8 +72,8 @@ struct Account {
     missed: u64,
 }
 
-/// Turns both ends until this many records are delivered or missed, and checks that nothing more comes. No virtual time passes, so
-/// no beacon helps.
+/// Turns both ends until this many records are delivered or missed, and checks that nothing more comes. No virtual time
+/// passes, so no beacon helps.
 fn accounts(source: &mut Node, sink: &mut Node, records: u64) -> BTreeMap<Vec<u8>, Account> {
     let (mut accounts, mut sum) = (BTreeMap::<_, Account>::new(), 0);
     until(&mut [source], "each record or its gap", |_| {
@@ -433,7 +434,8 @@ fn behind_proxy() -> (Node, Node, Proxy) {
     (source, sink, proxy)
 }
 
-/// Breaks the connection, publishes on these topics, and lets the subscriber come back. The publisher sends no beacon meanwhile.
+/// Breaks the connection, publishes on these topics, and lets the subscriber come back. The publisher sends no beacon
+/// meanwhile.
 fn reconnect(source: &mut Node, sink: &mut Node, proxy: &Proxy, lost: &[&str]) {
     proxy.tear();
     hear(sink, &["transport"]);

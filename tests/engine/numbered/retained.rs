@@ -264,8 +264,8 @@ fn dropped_topics_arrive_even_if_a_feed_keeps_the_queue_full() {
         let _ = sink.pass(ms(0));
         collect(&mut sink, &mut state);
         overflow(nodes[0]);
-        // The bound holds 20 large records. Beyond it, each topic comes once, and so do the counts. In overload, their round raises
-        // the bound by an eighth and one record, which is room for 3 more.
+        // The bound holds 20 large records. Beyond it, each topic comes once, and so do the counts. In overload, their
+        // round raises the bound by an eighth and one record, which is room for 3 more.
         let queued = nodes[0].engine.snapshot().subscribers[0].queued;
         assert!(queued <= 20 + 21 + 1 + 3, "{queued}");
         state.len() == 21

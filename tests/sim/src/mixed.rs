@@ -1,6 +1,6 @@
-//! Plays one publisher with subscribers of every kind at once: with nothing set, numbered, classic, and a plain SUB socket. They fall
-//! behind, change their filters, reconnect, drain and restart, and the publisher restarts too. Each has a [`Book`] that holds it to
-//! the rules of its kind.
+//! Plays one publisher with subscribers of every kind at once: with nothing set, numbered, classic, and a plain SUB
+//! socket. They fall behind, change their filters, reconnect, drain and restart, and the publisher restarts too. Each
+//! has a [`Book`] that holds it to the rules of its kind.
 
 mod book;
 mod plain;

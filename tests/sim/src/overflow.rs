@@ -319,7 +319,8 @@ impl<'a> Reader<'a> {
         self.accounted[topic] += 1;
         // Heartbeats pass a full queue, so one that reveals all older losses lies ahead of this record.
         let first_recent = ledger.records.partition_point(|it| it.at + HEARTBEAT_TIME_MAX < record.at);
-        // An agreed connection gets the counts for a cut only behind that cut, which is over when the queue takes a record again.
+        // An agreed connection gets the counts for a cut only behind that cut, which is over when the queue takes a
+        // record again.
         let is_after_cut =
             |number: &&usize| **number < first_recent && ledger.records[**number].topic != LOSSLESS;
         let revealed = if self.plan.ends.publisher == Numbering::Unset && self.plan.readers > 1 {

@@ -95,7 +95,8 @@ pub struct Ends {
 }
 
 impl Ends {
-    /// Draws settings with which records get sequence numbers, or with which they get none. Mostly it sets as little as it can.
+    /// Draws settings with which records get sequence numbers, or with which they get none. Mostly it sets as little as
+    /// it can.
     pub fn draw(transport: Transport, has_numbers: bool) -> Self {
         use Numbering::{Classic, Numbered, Unset};
         let (publisher, subscriber) = match (transport, has_numbers, below(10)) {

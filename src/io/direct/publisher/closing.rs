@@ -72,8 +72,8 @@ impl Publisher {
         }
     }
 
-    /// Refills a subscriber's empty queue with owed topics or counts, or at last with a deferred stop notice. Returns false when
-    /// nothing is left, so that the link can close.
+    /// Refills a subscriber's empty queue with owed topics or counts, or at last with a deferred stop notice. Returns
+    /// false when nothing is left, so that the link can close.
     #[cold]
     pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];

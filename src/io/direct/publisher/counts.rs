@@ -1,8 +1,10 @@
-//! Sends an agreed subscriber the counts that it lacks (`fanout/recount.rs`), and the envelope that makes this publisher ready.
+//! Sends an agreed subscriber the counts that it lacks (`fanout/recount.rs`), and the envelope that makes this
+//! publisher ready.
 //!
-//! A recount of dropped topics begins when the queue has run empty, and at the latest with the next beacon. If it began with each
-//! drop, the counts of an overloaded feed could take more of the link than its records. It enters the queue in the rounds of a replay,
-//! and only behind any replay: a retained record reveals its own gap, which would otherwise count that record too.
+//! A recount of dropped topics begins when the queue has run empty, and at the latest with the next beacon. If it began
+//! with each drop, the counts of an overloaded feed could take more of the link than its records. It enters the queue
+//! in the rounds of a replay, and only behind any replay: a retained record reveals its own gap, which would otherwise
+//! count that record too.
 //!
 //! A count is true at the end of the queue, so the subscriber's staged messages must be written or queued first.
 
@@ -62,7 +64,8 @@ impl Publisher {
         }
     }
 
-    /// Notes that a subscriber has set the beacon's filter, which follows its initial ones. An agreed one is then owed the announcement.
+    /// Notes that a subscriber has set the beacon's filter, which follows its initial ones. An agreed one is then owed
+    /// the announcement.
     pub(super) fn note_beacon_filter(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         if subscriber.format == Format::Agreed && subscriber.announcement == Announcement::NotDue {

@@ -55,10 +55,11 @@ impl Recipient {
         self.format == Format::Agreed || self.format == Format::Numbered && self.is_direct
     }
 
-    /// Returns whether the subscriber gets a topic's message with the serial `previous`, or else its name, or that of an earlier one.
+    /// Returns whether the subscriber gets a topic's message with the serial `previous`, or else its name, or that of
+    /// an earlier one.
     ///
-    /// Only messages behind the last marker count. That may confirm a filter that has come back. The subscriber then takes the first
-    /// jump behind it for the effect of the removal, so a name must show where that jump ends.
+    /// Only messages behind the last marker count. That may confirm a filter that has come back. The subscriber then
+    /// takes the first jump behind it for the effect of the removal, so a name must show where that jump ends.
     #[inline]
     fn knows(&self, topic: &[u8], previous: u64, all: &Filters) -> bool {
         let is_older = |prefix| self.filters.get(prefix).is_some_and(|serial| *serial < previous);

@@ -10,8 +10,8 @@
 //!
 //! A draining subscriber cancels its filters in a change, and must still get the retained messages and the counts that it
 //! lacks. So where there can be any, the cancels of a change take effect only with its marker. The rest of the replays,
-//! all owed topics and the counts are then queued at once. A paced replay would keep the filters in force, and new records could delay
-//! the marker without bound.
+//! all owed topics and the counts are then queued at once. A paced replay would keep the filters in force, and new
+//! records could delay the marker without bound.
 //!
 //! A classic connection has changes too, but no envelope in which to send the marker.
 
@@ -68,7 +68,8 @@ impl Recipient {
         if self.queue.holds_marker() {
             return None;
         }
-        // After a cancel, `send_marker` completes the replays and the counts itself. Only a pass over all topics is too long for that.
+        // After a cancel, `send_marker` completes the replays and the counts itself. Only a pass over all topics is too
+        // long for that.
         if !self.markers.cancelled.is_empty() && self.recount.is_full() {
             return None;
         }
@@ -110,9 +111,9 @@ impl Publisher {
         self.write_queue(shared, links, slot, link);
     }
 
-    /// Returns whether a subscriber has had drops, and a beacon is staged for it. The counts before a beacon reveal earlier drops on
-    /// the topics that the subscriber knows, so no marker needs to report those. A beacon stays in the buffer until all are served, so
-    /// this subscriber may have had it, or dropped it, before.
+    /// Returns whether a subscriber has had drops, and a beacon is staged for it. The counts before a beacon reveal
+    /// earlier drops on the topics that the subscriber knows, so no marker needs to report those. A beacon stays in the
+    /// buffer until all are served, so this subscriber may have had it, or dropped it, before.
     #[inline]
     pub(super) fn take_drops_that_counts_reveal(&mut self, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];

@@ -1,7 +1,7 @@
 //! Takes the host's records and the engine's own messages: numbers, retains and stages them.
 //!
-//! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope, which needs
-//! neither a look-up of the topic nor one of the filters.
+//! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope,
+//! which needs neither a look-up of the topic nor one of the filters.
 
 use super::staging::{Form, Record};
 use super::{Publisher, Recipient};
@@ -91,15 +91,15 @@ impl Publisher {
         Ok(())
     }
 
-    /// Publishes a message of the engine. If the publisher is always numbered, the counts of all topics precede a beacon and the stop
-    /// notice. Agreed connections get theirs one by one (`counts.rs`).
+    /// Publishes a message of the engine. If the publisher is always numbered, the counts of all topics precede a
+    /// beacon and the stop notice. Agreed connections get theirs one by one (`counts.rs`).
     pub(in crate::io) fn publish_status(&mut self, pool: &mut Pool, status: Status) {
         let mut envelope = pool.take();
         if self.numbering == Numbering::Always && status != Status::Announcement {
             for part in 0..self.topics.count_envelopes() {
                 self.topics.emit_counts(part, &mut envelope);
-                // A queue takes all parts or none. Otherwise a short one would drop the same last counts each time, and their topics
-                // would never get a gap.
+                // A queue takes all parts or none. Otherwise a short one would drop the same last counts each time, and
+                // their topics would never get a gap.
                 let contents = Contents { is_continuation: part > 0, ..Contents::default() };
                 self.stage_control(pool, Record::new(&STATUS_TOPIC, &[&envelope]), contents);
                 envelope.clear();
@@ -142,8 +142,8 @@ impl Publisher {
         })
     }
 
-    /// Adds the next message of its staging buffer to each subscriber that wants `topic` in one of the `forms`. Returns the forms that
-    /// have such a subscriber, in which the caller must stage the message.
+    /// Adds the next message of its staging buffer to each subscriber that wants `topic` in one of the `forms`. Returns
+    /// the forms that have such a subscriber, in which the caller must stage the message.
     #[inline(always)]
     fn assign(&mut self, topic: &[u8], forms: Forms) -> Forms {
         let mut wanted = [false; 2];

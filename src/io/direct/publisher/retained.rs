@@ -4,7 +4,8 @@
 //! Topics are sorted, so those of one filter are adjacent, and a replay can resume at any topic. A full cache refuses a
 //! record and evicts nothing, because an eviction would silently leave late subscribers without a topic.
 //!
-//! A record is stored in one [`Form`]. A replay that needs the other gets a converted copy, which lasts only while queues hold it.
+//! A record is stored in one [`Form`]. A replay that needs the other gets a converted copy, which lasts only while
+//! queues hold it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -57,8 +58,8 @@ impl Records {
         Version { slot, serial: self.entries[slot as usize].serial }
     }
 
-    /// Returns the topic of a record, unless its version is stale. Serials are unique, so a slot that another topic has reused does
-    /// not match.
+    /// Returns the topic of a record, unless its version is stale. Serials are unique, so a slot that another topic has
+    /// reused does not match.
     pub(super) fn topic<'a>(&self, version: Version, store: &'a Store) -> Option<&'a [u8]> {
         let entry = self.entries.get(version.slot as usize).filter(|it| it.serial == version.serial)?;
         Some(zmtp::head_of(store.get(entry.stored)))

@@ -22,7 +22,8 @@ use crate::wire::agreement::Format;
 /// would overrun a strict budget. With more, it would end early and leave writes to later steps.
 const QUEUEING_BYTES: usize = 64;
 
-/// How many bytes of a subscriber's staged messages were written. TLS holds those that the link has taken and its socket has not.
+/// How many bytes of a subscriber's staged messages were written. TLS holds those that the link has taken and its
+/// socket has not.
 #[derive(Clone, Copy, Default)]
 struct Taken {
     by_link: usize,
@@ -142,8 +143,8 @@ impl Publisher {
         }
     }
 
-    /// Queues a subscriber's staged messages that its socket lacks, and drops those that find no room. `reveals_drops` says that
-    /// earlier drops rely on the counts among these messages.
+    /// Queues a subscriber's staged messages that its socket lacks, and drops those that find no room. `reveals_drops`
+    /// says that earlier drops rely on the counts among these messages.
     #[cold]
     fn enqueue(
         &mut self,

@@ -1,5 +1,5 @@
-//! A staging buffer, into which a publisher encodes each message once for all subscribers of one [`Form`]. This module must not
-//! know a subscriber, except by its slot.
+//! A staging buffer, into which a publisher encodes each message once for all subscribers of one [`Form`]. This module
+//! must not know a subscriber, except by its slot.
 
 use std::mem;
 use std::ops::Range;
@@ -158,7 +158,8 @@ impl Staging {
         pool.give_back(mem::replace(&mut self.bytes, larger));
     }
 
-    /// Adds a record to the open envelope, if that has the same topic and room. Then returns the index of the topic, if it has one.
+    /// Adds a record to the open envelope, if that has the same topic and room. Then returns the index of the topic, if
+    /// it has one.
     #[inline]
     #[expect(clippy::option_option, reason = "the outer one says whether the record has joined")]
     pub(super) fn join(&mut self, record: Record<'_>, is_lossless: bool) -> Option<Option<u32>> {

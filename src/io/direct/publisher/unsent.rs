@@ -1,5 +1,5 @@
-//! Limits how many unsent bytes the kernel holds for a subscriber. A message in the kernel can be neither replaced nor overtaken, so
-//! `keep_latest` and replays want little there.
+//! Limits how many unsent bytes the kernel holds for a subscriber. A message in the kernel can be neither replaced nor
+//! overtaken, so `keep_latest` and replays want little there.
 
 use super::Publisher;
 use crate::fanout::ROUND_BYTES_MAX;
@@ -34,8 +34,8 @@ impl Publisher {
         }
     }
 
-    /// Limits the kernel's unsent bytes to one round during a replay, and lifts the limit afterwards. Otherwise the kernel would
-    /// take round after round, and new messages would wait behind megabytes.
+    /// Limits the kernel's unsent bytes to one round during a replay, and lifts the limit afterwards. Otherwise the
+    /// kernel would take round after round, and new messages would wait behind megabytes.
     pub(super) fn limit_kernel_queue(&self, links: &Links, slot: u32) {
         // `keep_latest` has a permanent limit of its own.
         if self.keeps_latest {
@@ -48,8 +48,8 @@ impl Publisher {
         stream.limit_unsent(if is_paced { ROUND_BYTES_MAX as u32 } else { NO_UNSENT_LIMIT });
     }
 
-    /// Lifts the limit of a replay, which serves only latency, and must not cost a message that the kernel could take. The limit of
-    /// `keep_latest` stays, because there the host prefers fresh messages.
+    /// Lifts the limit of a replay, which serves only latency, and must not cost a message that the kernel could take.
+    /// The limit of `keep_latest` stays, because there the host prefers fresh messages.
     pub(super) fn lift_limit_of_replay(&self, links: &Links, slot: u32) {
         if self.retained.is_some()
             && !self.keeps_latest

@@ -1,7 +1,7 @@
 //! What one subscriber of a [mixed feed](super) is owed, and what it has got.
 //!
-//! Each record has a [`Claim`]. The gaps of a topic must cover the missing records that are owed, and may also cover the optional ones.
-//! While a filter stands, no record is optional, so the sum of the gaps is exact.
+//! Each record has a [`Claim`]. The gaps of a topic must cover the missing records that are owed, and may also cover
+//! the optional ones. While a filter stands, no record is optional, so the sum of the gaps is exact.
 
 use std::collections::BTreeMap;
 use std::simulated;
@@ -49,7 +49,8 @@ impl Account {
         self.claims[self.settled..].iter_mut().filter(|it| **it == from).for_each(|it| *it = to);
     }
 
-    /// Returns the most that the gaps may report of the first records. A retained record can follow the gap that has counted it.
+    /// Returns the most that the gaps may report of the first records. A retained record can follow the gap that has
+    /// counted it.
     fn missed_max(&self, until: usize, retains: bool) -> usize {
         let copies = if retains { self.count(Claim::Delivered, until) } else { 0 };
         self.count(Claim::Owed, until) + self.count(Claim::Optional, until) + copies
@@ -88,7 +89,8 @@ pub(super) struct Book {
     retains: bool,
     /// Whether either end has `keep_latest`, under which a gap can come before an earlier record or behind a later one.
     is_conflated: bool,
-    /// Whether the publisher replaces records without naming them. The first record of a topic under a filter may then show no gap.
+    /// Whether the publisher replaces records without naming them. The first record of a topic under a filter may then
+    /// show no gap.
     replaces_silently: bool,
     /// Whether the publisher's counts name no topic.
     lacks_names: bool,
@@ -286,7 +288,8 @@ impl Book {
             let least = account.count(Claim::Owed, counts.get(topic).copied().unwrap_or(0));
             let most = account.missed_max(account.claims.len(), self.retains);
             if topic.is_long {
-                // Without a number, a retained record that was dropped and sent again counts once more if `keep_latest` replaces it.
+                // Without a number, a retained record that was dropped and sent again counts once more if `keep_latest`
+                // replaces it.
                 let most = if self.retains && self.is_conflated { 2 * most } else { most };
                 (unnumbered_min, unnumbered_max) = (unnumbered_min + least, unnumbered_max + most);
                 continue;

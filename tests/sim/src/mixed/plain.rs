@@ -1,5 +1,5 @@
-//! A subscriber of a [mixed feed](super) that is a plain SUB socket. It must get only the host's records as they were published, and
-//! beacons if a filter matches those (contract §4).
+//! A subscriber of a [mixed feed](super) that is a plain SUB socket. It must get only the host's records as they were
+//! published, and beacons if a filter matches those (contract §4).
 
 use std::cell::RefCell;
 use std::simulated;

@@ -1,5 +1,6 @@
-//! Follows the sequence numbers and the counts on the connections of publishers. An agreed connection may carry a topic's count only
-//! once for each record that it has skipped, and once for each request of its subscriber (docs/WIRE.md).
+//! Follows the sequence numbers and the counts on the connections of publishers. An agreed connection may carry a
+//! topic's count only once for each record that it has skipped, and once for each request of its subscriber
+//! (docs/WIRE.md).
 
 use std::collections::BTreeMap;
 
