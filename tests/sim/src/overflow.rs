@@ -40,6 +40,8 @@ const BUFFER_BYTES: u64 = 4 << 10;
 /// The most that a record counts in a queue besides its payload, and the most that each of its parts adds.
 const RECORD_OVERHEAD_MAX: u64 = OVERHEAD_BYTES + 64;
 const PART_OVERHEAD_MAX: u64 = 9;
+/// The least that a record counts if it shares an envelope: its head, the length of one part, and its number.
+const JOINED_BYTES_MIN: u64 = 3 + 4 + NUMBER_BYTES as u64;
 
 #[derive(Debug)]
 struct Plan {
@@ -79,6 +81,13 @@ impl Plan {
     /// Returns the largest payload of one message in the queue.
     fn message_bytes_max(&self) -> u64 {
         self.large_bytes.max(if self.is_numbered { BATCH_BYTES } else { 0 })
+    }
+
+    /// Returns the most records in a queue. Heartbeats may add a quarter, and the last message can exceed the bound.
+    fn queued_max(&self) -> usize {
+        let bytes = self.bytes_max * 5 / 4;
+        (if self.is_numbered { (bytes + BATCH_BYTES) / JOINED_BYTES_MIN } else { bytes / OVERHEAD_BYTES + 1 })
+            as usize
     }
 
     /// Returns how many bytes can lie behind the queue: in TCP's two buffers, and in the reader's own.
@@ -259,8 +268,7 @@ impl Role for Source<'_> {
         }
         self.acts_at = now + TICK;
         let snapshot = engine.snapshot();
-        // Heartbeats may add a quarter, and the last record can exceed the bound.
-        let queued_max = (self.plan.bytes_max * 5 / 4 / OVERHEAD_BYTES) as usize + 1;
+        let queued_max = self.plan.queued_max();
         assert!(snapshot.subscribers.iter().all(|it| it.queued <= queued_max), "{snapshot}");
 
         let mut ledger = self.ledger.borrow_mut();

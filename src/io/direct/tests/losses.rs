@@ -32,11 +32,11 @@ fn read(mut stream: &[u8]) -> (Tally, u64) {
                 show(index, topic, first, first + u64::from(count));
             }
             Some(Content::Unnumbered { count }) => {
-                (brought, unnumbered) = (brought + u64::from(count), unnumbered + u64::from(count))
+                (brought, unnumbered) = (brought + u64::from(count), unnumbered + u64::from(count));
             }
             Some(Content::Missed(records)) => unnumbered += records,
             Some(Content::Dropped(names) | Content::Changed(names)) => {
-                names.for_each(|it| show(it.topic, it.name, it.first, it.first))
+                names.for_each(|it| show(it.topic, it.name, it.first, it.first));
             }
             Some(Content::Stopped) => assert!(stream.is_empty()),
             _ => {}
