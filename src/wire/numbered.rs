@@ -214,7 +214,7 @@ impl ChangeId {
 /// them if a ZeroMQ proxy passed on another subscriber's marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marker {
-    /// Acknowledges the first change, and asks a [joining](JOINING_FILTER) subscriber for its confirmation.
+    /// Acknowledges the first change, and asks a joining subscriber for its confirmation.
     PleaseConfirm,
     Change {
         change: ChangeId,

@@ -12,7 +12,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let metadata = Metadata::of(SocketType::Router, b"A");
     let commands = [
         Command::Ready(metadata),
-        Command::Ready(Metadata { terms: Terms { numbering: Numbering::Always, retains: true }, ..Metadata::of(SocketType::Pub, b"") }),
+        Command::Ready(Metadata {
+            terms: Terms { numbering: Numbering::Always, retains: true },
+            ..Metadata::of(SocketType::Pub, b"")
+        }),
         Command::Ready(Metadata {
             terms: Terms { numbering: Numbering::ByAgreement, retains: false },
             takes_names: true,
