@@ -61,6 +61,8 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
+    /// Whether it has reconnected after a resume, and has not served again. No gap is due before that.
+    is_away: bool,
     /// Whether its subscriber has drained by itself, and completely.
     is_input_drained: bool,
     left_at: u64,
@@ -92,6 +94,7 @@ impl<'a> Sink<'a> {
             has_backpressure: one_in(2),
             has_publisher: false,
             has_resumed: false,
+            is_away: false,
             is_input_drained: false,
             left_at: 0,
             is_calling: false,
@@ -215,7 +218,7 @@ impl<'a> Sink<'a> {
     /// Checks that these many records of each topic were delivered or reported.
     fn check_accounts(&self, owed: [u64; TOPICS.len()], when: &str) {
         for (index, (topic, owed)) in self.topics.iter().zip(owed).enumerate() {
-            let seen = topic.seen.filter(|_| !topic.was_unwanted).unwrap_or(owed);
+            let seen = topic.seen.filter(|_| !topic.was_unwanted && !self.is_away).unwrap_or(owed);
             assert!(seen >= owed, "{when}, topic {index} has {seen} of {owed} records, and no gap");
         }
     }
@@ -249,10 +252,14 @@ impl Host for Sink<'_> {
                     *seen += missed;
                 }
             }
-            Event::PublisherReady { .. } => self.has_publisher = true,
+            Event::PublisherReady { .. } => {
+                self.has_publisher = true;
+                self.is_away &= !matches!(self.life, Life::Serving { .. });
+            }
             Event::PublisherLost { reason, .. } => {
                 assert!(!matches!(reason, LostReason::Silence(_)), "a healthy publisher is declared dead");
                 self.has_publisher = false;
+                self.is_away |= reason == LostReason::Closed && self.has_resumed;
                 if reason == LostReason::Orderly && matches!(self.life, Life::Serving { .. }) {
                     self.check_accounts(self.ledger.borrow().accepted, "at the publisher's graceful close");
                 }

@@ -41,6 +41,8 @@ pub(super) struct Reader<'a> {
     /// The last run of the publisher that this subscriber has met.
     known_run: Option<usize>,
     has_reconnected: bool,
+    /// Whether it has resumed a drain before its present connection was ready.
+    has_resumed_in_dial: bool,
     has_failed_as_numbered: bool,
     /// How often it had a reason to ask for all counts, and when it had the last.
     requests_max: u64,
@@ -77,6 +79,7 @@ impl<'a> Reader<'a> {
             has_drained: false,
             known_run: None,
             has_reconnected: false,
+            has_resumed_in_dial: false,
             has_failed_as_numbered: false,
             requests_max: 0,
             requested_at: None,
@@ -147,6 +150,7 @@ impl<'a> Reader<'a> {
     fn resume(&mut self, engine: &mut Engine) {
         engine.resume_registration(&Registration::Subscriber(channel())).unwrap();
         self.note(format_args!("resumes"));
+        self.has_resumed_in_dial |= !self.has_publisher;
         self.book().resume();
         self.note_request();
         self.life = Life::Serving;
@@ -177,7 +181,10 @@ impl<'a> Reader<'a> {
             LostReason::Transport => self.plan.has_resets || stops_at.is_some(),
             LostReason::Unregistered => matches!(self.life, Life::Unregistered),
             // Unless it is numbered, a subscriber shows by a reconnect that a drain has skipped records.
-            LostReason::Closed => self.has_drained && self.plan.readers[self.index].0 != Numbering::Numbered,
+            LostReason::Closed => {
+                (self.has_drained || self.has_resumed_in_dial)
+                    && self.plan.readers[self.index].0 != Numbering::Numbered
+            }
             _ => book.must_fail,
         };
         assert!(has_cause, "node {} has lost a healthy publisher as {reason:?}", self.index + 1);
@@ -190,7 +197,7 @@ impl<'a> Reader<'a> {
         if let Life::Draining(counts) = &mut self.life {
             *counts = None;
         }
-        (self.has_publisher, self.has_caught_up) = (false, false);
+        (self.has_publisher, self.has_caught_up, self.has_resumed_in_dial) = (false, false, false);
     }
 }
 
