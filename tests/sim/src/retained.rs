@@ -21,7 +21,7 @@ use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
-use crate::setup::{Bound, Ends, QUEUE_BYTES_MIN};
+use crate::setup::{Bound, Ends, Numbering, QUEUE_BYTES_MIN};
 
 const SOURCE: usize = 0;
 const GROUPS: u8 = 4;
@@ -332,6 +332,10 @@ impl Role for Sink<'_> {
             if self.plan.has_standbys && one_in(5) {
                 let until = (!one_in(4)).then(|| simulated::now() + below(12 * SECOND));
                 tcp::with(|network| network.disturb_one(SOURCE, self.node, until));
+                // The other connection may take over without any event.
+                if self.plan.ends.subscriber == Numbering::Unset {
+                    self.allow_repeats(&[]);
+                }
             }
             (0..below(4)).for_each(|_| self.toggle_filter(engine, self.plan.draw_filter()));
         }

@@ -16,6 +16,7 @@ use crate::promises::Expected;
 use crate::run::draws::{below, between, one_in};
 use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
+use crate::setup::Numbering;
 
 const FILTERS: [&[u8]; 7] = [b"", b"a", b"ab", b"ac", b"ad", b"ae", b"b"];
 /// The least time from the start of a drain to its cancel.
@@ -61,7 +62,7 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
-    /// Whether it has reconnected after a resume, and has not served again. No gap is due before that.
+    /// Whether it has lost its publisher after a resume, and has not served again. No gap is due before that.
     is_away: bool,
     /// Whether its subscriber has drained by itself, and completely.
     is_input_drained: bool,
@@ -259,7 +260,8 @@ impl Host for Sink<'_> {
             Event::PublisherLost { reason, .. } => {
                 assert!(!matches!(reason, LostReason::Silence(_)), "a healthy publisher is declared dead");
                 self.has_publisher = false;
-                self.is_away |= reason == LostReason::Closed && self.has_resumed;
+                // The publisher can also stop before it hears the request for counts. `mixed` follows those times.
+                self.is_away |= self.has_resumed && self.plan.ends.subscriber != Numbering::Numbered;
                 if reason == LostReason::Orderly && matches!(self.life, Life::Serving { .. }) {
                     self.check_accounts(self.ledger.borrow().accepted, "at the publisher's graceful close");
                 }

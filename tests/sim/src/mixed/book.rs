@@ -240,6 +240,11 @@ impl Book {
             if topic.is_long || !account.is_followed && !account.is_new {
                 account.change(Claim::Owed, Claim::Optional);
             }
+            // The name of a topic's first record follows the record that has replaced it, and can be lost with the connection.
+            if self.is_conflated && !account.is_new {
+                let first = account.claims.iter_mut().take_while(|claim| **claim != Claim::Delivered);
+                first.filter(|claim| **claim == Claim::Owed).for_each(|claim| *claim = Claim::Optional);
+            }
             account.may_be_unknown |= account.is_new && account.last == 0;
             if topic.is_long || self.numbering != Numbering::Numbered {
                 (account.repeats_left, account.awaits_copy) = (account.repeats_left + 1, true);
