@@ -131,7 +131,8 @@ pub fn flood(host: &mut Stepper, bytes: usize) {
 
 fn start_subscribers(host: &mut Stepper, count: usize) -> Child {
     let publisher = Publisher::new(channel(), any_port()).report_subscribers();
-    let endpoint = host.engine.bind_publisher(publisher.queue_bytes_max(16 << 20)).unwrap();
+    let endpoint =
+        host.engine.bind_publisher(publisher.queue_bytes_max(16 << 20).message_bytes_max(16 << 10)).unwrap();
     let mut child = host.start("subscribers", count, &endpoint.to_string());
     host.until_said(&mut child, "started");
     host.until(|it| it.seen.subscribers == count);

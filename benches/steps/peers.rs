@@ -42,8 +42,7 @@ pub fn play(role: &[&str]) {
                 endpoints.borrow_mut().push(bound.to_string());
             }
             "subscribers" => {
-                let subscriber =
-                    Subscriber::new(channel()).filters_later().publisher(endpoint.parse().unwrap());
+                let subscriber = Subscriber::new(channel()).publisher(endpoint.parse().unwrap());
                 engine.subscribe(subscriber.filter(b"")).unwrap();
             }
             "sessions" => {
