@@ -11,12 +11,16 @@ use crate::wire::numbered::{COUNTS_MAX, Sequence, Source, TOPIC_BYTES_MAX, TOPIC
 /// The bits of a slot that hold the index of a topic plus one. The others hold a part of its hash.
 const INDEX_MASK: u32 = 2 * TOPICS_MAX as u32 - 1;
 const EMPTY: u32 = 0;
-const SLOTS_MIN: usize = 8;
+const BUCKET_SLOTS: usize = 8;
 /// How many topics the hash table takes that grows. With more, its last rehash would be a longer step. With fewer, more
 /// publishers would need the large one.
 const EARLY_TOPICS: usize = 4_096;
 
 const _: () = assert!(TOPICS_MAX.is_power_of_two() && TOPICS_MAX * TOPIC_BYTES_MAX <= u32::MAX as usize);
+
+/// Slots that are filled in order, and compared all at once. A search for a new topic nearly always ends in its first bucket,
+/// so the processor predicts that, and works on while it fetches the bucket.
+type Bucket = [u32; BUCKET_SLOTS];
 
 #[derive(Debug)]
 pub(crate) struct TopicEntry {
@@ -35,17 +39,17 @@ pub(crate) struct TopicTable {
     entries: Vec<TopicEntry>,
     /// The names, back to back.
     names: Vec<u8>,
-    /// Two hash tables with linear probing, each at most half full. The standard one would own a copy of each name, and
+    /// Two hash tables with linear probing of buckets, each at most half full. The standard one would own a copy of each name, and
     /// stop a call for milliseconds to grow. The first grows while it is small. The second is empty until that is full,
     /// and then has room for all further topics, in memory that the system provides only as it is used.
-    early: Vec<u32>,
-    later: Vec<u32>,
+    early: Vec<Bucket>,
+    later: Vec<Bucket>,
     hashes: RouteHashes,
 }
 
 impl TopicTable {
     pub(crate) fn new(source: Source) -> Self {
-        let (early, hashes) = (vec![EMPTY; SLOTS_MIN], RouteHashes::default());
+        let (early, hashes) = (table_for(BUCKET_SLOTS / 2), RouteHashes::default());
         Self { source, entries: Vec::new(), names: Vec::new(), early, later: Vec::new(), hashes }
     }
 
@@ -95,13 +99,21 @@ impl TopicTable {
     }
 
     #[inline(always)]
-    fn find_in(&self, slots: &[u32], topic: &[u8], hash: u64) -> Option<u32> {
+    fn find_in(&self, buckets: &[Bucket], topic: &[u8], hash: u64) -> Option<u32> {
         let mut at = hash as usize;
         loop {
-            let slot = slots.get(at & slots.len().wrapping_sub(1))?;
-            let index = (slot & INDEX_MASK).checked_sub(1)?;
-            if slot & !INDEX_MASK == tag_of(hash) && are_equal(self.name(index), topic) {
-                return Some(index);
+            let bucket = buckets.get(at & buckets.len().wrapping_sub(1))?;
+            let mut candidates = mask_of(bucket, |slot| slot & !INDEX_MASK == tag_of(hash));
+            while candidates != 0 {
+                let index = (bucket[candidates.trailing_zeros() as usize % BUCKET_SLOTS] & INDEX_MASK)
+                    .checked_sub(1)?;
+                if are_equal(self.name(index), topic) {
+                    return Some(index);
+                }
+                candidates &= candidates - 1;
+            }
+            if bucket[BUCKET_SLOTS - 1] == EMPTY {
+                return None;
             }
             at = at.wrapping_add(1);
         }
@@ -111,8 +123,8 @@ impl TopicTable {
     fn add(&mut self, topic: &[u8], hash: u64) -> u32 {
         let index = self.len() as u32;
         if self.len() == EARLY_TOPICS {
-            self.later = vec![EMPTY; 2 * TOPICS_MAX];
-        } else if 2 * self.len() == self.early.len() {
+            self.later = table_for(TOPICS_MAX);
+        } else if 2 * self.len() == BUCKET_SLOTS * self.early.len() {
             self.grow();
         }
         let (name_at, name_bytes) = (self.names.len() as u32, topic.len() as u8);
@@ -124,7 +136,7 @@ impl TopicTable {
 
     #[cold]
     fn grow(&mut self) {
-        self.early = vec![EMPTY; 4 * self.early.len()];
+        self.early = table_for(4 * self.len());
         for index in 0..self.len() as u32 {
             let hash = self.hashes.of_bytes(self.name(index));
             place(&mut self.early, index, hash);
@@ -154,13 +166,24 @@ impl TopicTable {
     }
 }
 
-fn place(slots: &mut [u32], index: u32, hash: u64) {
-    let mask = slots.len() - 1;
-    let mut at = hash as usize & mask;
-    while slots[at] != EMPTY {
-        at = (at + 1) & mask;
+fn table_for(topics: usize) -> Vec<Bucket> {
+    vec![[EMPTY; BUCKET_SLOTS]; 2 * topics / BUCKET_SLOTS]
+}
+
+/// Returns a bit for each slot that `fits`.
+#[inline(always)]
+fn mask_of(bucket: &Bucket, fits: impl Fn(u32) -> bool) -> u8 {
+    (0..BUCKET_SLOTS).fold(0, |mask, at| mask | u8::from(fits(bucket[at])) << at)
+}
+
+fn place(buckets: &mut [Bucket], index: u32, hash: u64) {
+    let mut at = hash as usize;
+    while buckets[at & (buckets.len() - 1)][BUCKET_SLOTS - 1] != EMPTY {
+        at = at.wrapping_add(1);
     }
-    slots[at] = tag_of(hash) | (index + 1);
+    let bucket = &mut buckets[at & (buckets.len() - 1)];
+    let free = mask_of(bucket, |slot| slot == EMPTY).trailing_zeros() as usize;
+    bucket[free % BUCKET_SLOTS] = tag_of(hash) | (index + 1);
 }
 
 #[inline]
@@ -186,6 +209,6 @@ mod tests {
         table.entry(0).count = 5;
         assert_eq!((table.index_of(b"new"), table.last_sequence(b"new")), (None, None));
         assert_eq!(table.last_sequence(b""), Some(Sequence { run: 2, number: 5 }));
-        assert_eq!(table.early.len(), 2 * EARLY_TOPICS);
+        assert_eq!(BUCKET_SLOTS * table.early.len(), 2 * EARLY_TOPICS);
     }
 }
