@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use self::catching_up::CatchUp;
 use self::draining::Drain;
-pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition};
+pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition, TakeBack};
 use super::conflation::{Conflation, Record};
 use super::effects::{Context, Effect, Effects};
 use super::gaps::{Novelty, Topics};

@@ -1,6 +1,6 @@
 //! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
 
-use wakeful::{HostState, OwnedEvent, Publisher, Target, Transport};
+use wakeful::{HostState, OwnedEvent, Publisher, Registration, Subscriber, Target, Transport};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair};
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, transport};
@@ -116,23 +116,44 @@ fn one_that_resumes_after_its_cancel_gets_its_backlog_and_then_reconnects() {
 #[test]
 fn a_default_subscriber_that_resumes_after_its_cancel_reconnects_and_gets_its_gaps() {
     transport::pin(Transport::Direct);
-    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
-    publish(&mut source, "t", "before");
-    expect(&mut source, &mut sink, &["t=before"]);
-    sink.engine.drain(sink.now + s(40)).unwrap();
-    pass_all(&mut [&mut sink], ms(300), ms(100));
-    settle(&mut [&mut source]);
-    publish(&mut source, "t", "skipped");
-    sink.engine.resume().unwrap();
+    let (mut source, mut sink) = resumed(publisher(true), subscriber(true));
     pass_all(&mut [&mut source, &mut sink], s(1), ms(50));
     expect(&mut source, &mut sink, &["closed", "ready", "t missed 1"]);
     publish(&mut source, "t", "again");
     expect(&mut source, &mut sink, &["t=again"]);
+    let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
+    assert_eq!((drained.missed, drained.is_complete), (0, true));
 }
 
-/// Returns a publisher and its numbered subscriber, which has taken back a drain that has skipped one record.
-fn resumed(publisher: Publisher) -> (Node, Node) {
-    let (mut source, mut sink) = connect(direct(publisher), subscriber(true).numbered());
+#[test]
+fn a_drain_that_begins_before_that_reconnect_is_incomplete() {
+    transport::pin(Transport::Direct);
+    for is_own in [false, true] {
+        let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+        sink.engine.drain(sink.now + s(40)).unwrap();
+        // The publisher does not turn, so its marker is still due at the resume.
+        pass_all(&mut [&mut sink], ms(300), ms(100));
+        sink.engine.resume().unwrap();
+        pass_all(&mut [&mut sink], ms(100), ms(100));
+        if is_own {
+            sink.engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
+        } else {
+            sink.engine.drain(sink.now + s(40)).unwrap();
+        }
+        pass_all(&mut [&mut source, &mut sink], s(2), ms(50));
+        let results = sink.events().into_iter().filter_map(|event| match event {
+            OwnedEvent::Drained { is_complete, .. } | OwnedEvent::Stopped { is_complete, .. } => {
+                Some(is_complete)
+            }
+            _ => None,
+        });
+        assert_eq!(results.collect::<Vec<_>>(), [false]);
+    }
+}
+
+/// Returns a publisher and its subscriber, which has taken back a drain that has skipped one record.
+fn resumed(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
+    let (mut source, mut sink) = connect(direct(publisher), subscriber);
     publish(&mut source, "t", "before");
     expect(&mut source, &mut sink, &["t=before"]);
     sink.engine.drain(sink.now + s(40)).unwrap();
@@ -146,7 +167,7 @@ fn resumed(publisher: Publisher) -> (Node, Node) {
 #[test]
 fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipped() {
     for has_counts in [false, true] {
-        let (mut source, mut sink) = resumed(publisher(true).numbered());
+        let (mut source, mut sink) = resumed(publisher(true).numbered(), subscriber(true).numbered());
         settle(&mut [&mut sink, &mut source]);
         if has_counts {
             source.engine.send_beacon(&channel()).unwrap();
@@ -159,7 +180,7 @@ fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipp
 #[test]
 fn on_an_agreed_connection_a_second_drain_reports_at_once_what_the_first_has_skipped() {
     transport::pin(Transport::Direct);
-    let (mut source, mut sink) = resumed(publisher(true));
+    let (mut source, mut sink) = resumed(publisher(true), subscriber(true).numbered());
     let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
     assert_eq!((drained.missed, drained.is_complete), (1, true));
 }

@@ -62,7 +62,7 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
-    /// Whether it has lost its publisher after a resume, and has not served again. No gap is due before that.
+    /// Whether it has lost its publisher while it served, and has not served with one again. No gap is due before that.
     is_away: bool,
     /// Whether its subscriber has drained by itself, and completely.
     is_input_drained: bool,
@@ -260,9 +260,11 @@ impl Host for Sink<'_> {
             Event::PublisherLost { reason, .. } => {
                 assert!(!matches!(reason, LostReason::Silence(_)), "a healthy publisher is declared dead");
                 self.has_publisher = false;
-                // The publisher can also stop before it hears the request for counts. `mixed` follows those times.
-                self.is_away |= self.has_resumed && self.plan.ends.subscriber != Numbering::Numbered;
-                if reason == LostReason::Orderly && matches!(self.life, Life::Serving { .. }) {
+                let is_serving = matches!(self.life, Life::Serving { .. });
+                let reconnects = self.has_resumed && self.plan.ends.subscriber != Numbering::Numbered;
+                self.is_away |= is_serving && reconnects;
+                // After a reconnect, the publisher can stop before it hears the request for counts. `mixed` follows those times.
+                if reason == LostReason::Orderly && is_serving && !reconnects {
                     self.check_accounts(self.ledger.borrow().accepted, "at the publisher's graceful close");
                 }
             }
