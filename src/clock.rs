@@ -13,7 +13,7 @@
 //!
 //! # When the host was away
 //!
-//! Five rules react to the gap between two turns. Their thresholds differ, because each guards against another effect
+//! Six rules react to the gap between two turns. Their thresholds differ, because each guards against another effect
 //! of an absence, and because the more a reaction costs, the rarer it must be.
 //!
 //! | gap | constant | what the gap means | reaction |
@@ -22,6 +22,7 @@
 //! | 10 ms | [`READ_FIRST_GAP`] | Input has piled up, and later records may supersede earlier ones. | `turn/receive.rs` reads ahead before it calls a handler, except under `keep_latest`. |
 //! | 100 ms | [`STALE_INPUT_GAP`] | Sockets may be full, so newer records wait at the publisher. | A conflating subscriber delays delivery to catch up. |
 //! | 200 ms | `io::CLOSE_LINGER` | A peer may have closed with its last records still in its kernel, and a write of ours would reset them. | `io/direct/transfer.rs` reads up to 1 MiB from a full socket before it delivers a record. |
+//! | 500 ms | [`STALL_GAP`] | Requests may have timed out in their sockets. | `rotation/stall.rs` delivers none before it has read their cancellations. |
 //! | 1 s | [`WATCH_STEP`] | The process may have been stopped, so a peer's silence proves nothing. | The rest of the gap counts against no peer. |
 
 use std::fmt::Debug;
@@ -36,6 +37,9 @@ pub(crate) const FIXED_RATE_GAP: Duration = Duration::from_millis(2);
 pub(crate) const READ_FIRST_GAP: Duration = Duration::from_millis(10);
 /// With less, ordinary frame loops would get their records late. With more, a host would get old records after a hitch.
 pub(crate) const STALE_INPUT_GAP: Duration = Duration::from_millis(100);
+/// With less, frame loops and slow handlers would wait for reading ahead more often. With more, requests with ordinary time-outs would be
+/// handled after their callers have given up.
+pub(crate) const STALL_GAP: Duration = Duration::from_millis(500);
 
 /// The most watched time that one turn can add: 1 s. A longer gap between two turns adds no more than this.
 pub const WATCH_STEP: Duration = Duration::from_secs(1);

@@ -20,13 +20,14 @@ pub const SERVES_MAX: usize = 1_000;
 /// A limit on the size of records cannot be lower than this, in bytes. Every admission that a client or
 /// server of this engine sends fits this size.
 pub const MESSAGE_BYTES_MIN: u32 = 4096;
+/// The limit on the size of records unless the host sets one.
+pub(crate) const MESSAGE_BYTES_DEFAULT: u32 = 256 << 20;
 /// The longest filter of a subscriber, in bytes. ZeroMQ searches its filters recursively, one step for each
 /// byte, on the publisher's own thread. A filter of 16 KiB overflows a stack of 2 MiB.
 /// [`Publisher`](crate::Publisher) documents the cost of long filters.
 pub const FILTER_BYTES_MAX: usize = 128;
 /// The shortest wait between two attempts to connect, and the lower bound of `retry_wait_max`.
 pub(crate) const RETRY_FLOOR: Duration = Duration::from_millis(100);
-pub(crate) const RETRY_WAIT_DEFAULT: Duration = Duration::from_secs(5);
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A probe passes this window in time even if a fast link falls to 100 KB/s.
 pub(crate) const WINDOW_TCP_DEFAULT: u32 = 896 << 10;
@@ -62,7 +63,8 @@ pub(crate) struct Config {
     pub(crate) replies_max: u32,
     pub(crate) snapshot_entries_max: u32,
 
-    pub(crate) retry_wait_max: Duration,
+    /// Unless the host has set this, it depends on how the last attempt has failed.
+    pub(crate) retry_wait_max: Option<Duration>,
     pub(crate) tls: Option<Tls>,
     pub(crate) tls_time_max: Duration,
     pub(crate) network: Network,
@@ -93,7 +95,7 @@ impl Default for Config {
             requests_max: 65_536,
             replies_max: 65_536,
             snapshot_entries_max: 10_000,
-            retry_wait_max: RETRY_WAIT_DEFAULT,
+            retry_wait_max: None,
             tls: None,
             tls_time_max: Duration::from_millis(2),
             network: Network::default(),
@@ -124,7 +126,11 @@ impl Config {
         bound("requests_max", self.requests_max.into(), 1..=1 << 24)?;
         bound("replies_max", self.replies_max.into(), 1..=1 << 24)?;
         bound("snapshot_entries_max", self.snapshot_entries_max.into(), 1..=1_000_000)?;
-        bound_time("retry_wait_max", self.retry_wait_max, RETRY_FLOOR..=RETRY_WAIT_MAX)?;
+        bound_time(
+            "retry_wait_max",
+            self.retry_wait_max.unwrap_or(RETRY_FLOOR),
+            RETRY_FLOOR..=RETRY_WAIT_MAX,
+        )?;
         bound_time("tls_time_max", self.tls_time_max, micros(100)..=millis(100))?;
         bound("dscp", self.network.dscp.map_or(0, u64::from), 0..=63)?;
         bound("shared_memory_bytes_max", self.shared_memory.bytes_max, 0..=1 << 40)?;

@@ -257,6 +257,11 @@ pub enum RegisterError {
         "a path needs a WebSocket endpoint, begins with /, and has at most 8 KiB of ASCII without spaces or #"
     )]
     UrlPath,
+    /// An allowed origin of a session listener is not valid.
+    #[error(
+        "an origin is a scheme and a host, and perhaps a port, such as https://game.example; or `null`, or `*` for all"
+    )]
+    Origin,
     /// A subprotocol of a session listener is not a valid name.
     #[error("a subprotocol has 1 to 128 letters, digits and signs such as . and -, without spaces or commas")]
     Subprotocol,
@@ -293,6 +298,13 @@ pub enum RegisterError {
         "an end that dials under TLS, or that checks its peers' RIDs, needs the authorities that it trusts"
     )]
     TlsAuthoritiesMissing,
+    /// Only the C interface refuses a listener that has TLS, but neither authorities nor a secret.
+    #[doc(hidden)]
+    #[error(
+        "a listener without `authorities` or a secret admits everybody, and an empty file has a null pointer; if that is meant, set \
+         WAKEFUL_TLS_ALLOW_ANONYMOUS"
+    )]
+    TlsAdmitsEverybody,
     /// The engine or the registration began without TLS, so there is nothing to replace.
     #[error("what began without TLS cannot get it; register again with TLS")]
     WithoutTls,
@@ -411,13 +423,16 @@ pub enum SendError {
         parts: usize,
     },
     /// The record is larger than the peer accepts, or than the publisher's own limit.
-    #[error("the record has {bytes} bytes; the peer or the publisher accepts at most {bytes_max}")]
+    #[error("the record has {bytes} bytes; `message_bytes_max` of the peer or the publisher is {bytes_max}")]
     TooLarge {
         /// The size of the header and the parts together.
         bytes: usize,
         /// That limit.
         bytes_max: u32,
     },
+    /// The process has no memory for the engine's copy of a record of 16 MiB or more.
+    #[error("there is no memory for a copy of the record")]
+    OutOfMemory,
     /// [`EngineBuilder::requests_max`](crate::EngineBuilder::requests_max) requests already wait for their replies.
     #[error("too many requests wait for their replies")]
     TooManyRequests,

@@ -61,7 +61,7 @@ struct Flags {
     /// How many bots play. They dial the address of --bind, so give 0 with a wildcard host.
     #[arg(long, default_value_t = 8)]
     bots: u8,
-    /// A site whose pages may connect, such as `https://game.example`. Repeat it for more. Without it, all may.
+    /// A site whose pages may connect, such as `https://game.example`. Repeat it for more. Without it, all may, unless --bind is on loopback.
     #[arg(long = "origin", value_name = "ORIGIN")]
     origins: Vec<String>,
     /// The most sessions of one address. Behind a load balancer this needs --proxy-protocol.
@@ -99,6 +99,7 @@ impl Flags {
             .idle_time_max(IDLE_TIME_MAX)
             .proxy_protocol(self.proxy_protocol)
             .tcp_health_checks(self.tcp_health_checks);
+        let listener = self.origins.iter().fold(listener, |listener, origin| listener.allow_origin(origin));
         let (Some(certificate), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(listener) };
         let read = |path: &PathBuf| fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
         Ok(listener.tls(Tls::new().certificate(read(certificate)?, read(key)?)?))
@@ -164,7 +165,6 @@ fn main() -> Result<()> {
 struct Gateway {
     mesh: MeshName,
     accounts: ChannelName,
-    origins: Vec<String>,
     is_verbose: bool,
     game: Game,
     /// The requests to the accounts node, each with the request of the player who waits for it.
@@ -176,7 +176,9 @@ struct Gateway {
 impl Host for Gateway {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
-            Event::Session(SessionEvent::Opened { session, .. }) => self.admit(session, outbox),
+            Event::Session(SessionEvent::Opened { session, .. }) if self.is_verbose => {
+                println!("opened {}", session.remote_address());
+            }
             // The engine fails a request with any other name, because nothing here answers or claims it.
             Event::Session(SessionEvent::Request { session, packet, token, .. })
                 if packet.name() == "join" =>
@@ -217,19 +219,8 @@ impl Host for Gateway {
 impl Gateway {
     fn new(mesh: MeshName, accounts: ChannelName, flags: &Flags) -> Self {
         let (game, joining) = Default::default();
-        let (origins, is_verbose) = (flags.origins.clone(), flags.verbose);
-        Self { mesh, accounts, origins, is_verbose, game, joining, has_accounts: false, has_stopped: false }
-    }
-
-    /// Keeps the pages of other sites out. Only a browser is bound to tell its origin, so this is no login.
-    fn admit(&self, session: &Session, outbox: &mut Outbox<'_>) {
-        if self.is_verbose {
-            println!("opened {}", session.remote_address());
-        }
-        let is_listed = |origin: &str| self.origins.iter().any(|it| it.eq_ignore_ascii_case(origin));
-        if !self.origins.is_empty() && !session.origin().is_none_or(is_listed) {
-            outbox.close_session(session.id(), CloseReason::ClientClose, "this site may not connect");
-        }
+        let is_verbose = flags.verbose;
+        Self { mesh, accounts, is_verbose, game, joining, has_accounts: false, has_stopped: false }
     }
 
     fn finish_join(&mut self, request: RequestId, outcome: &Completion<'_>, outbox: &mut Outbox<'_>) {

@@ -23,11 +23,6 @@ impl DeadlineQueue {
         self.heap.set(index, (until, 0));
     }
 
-    /// Returns the deadline of an index. One that a pass has taken counts from that pass.
-    pub(crate) fn get(&self, index: u32) -> Option<WatchTime> {
-        self.heap.get(index).map(|(until, _)| until)
-    }
-
     pub(crate) fn remove(&mut self, index: u32) {
         self.heap.remove(index);
     }

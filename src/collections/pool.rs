@@ -5,6 +5,7 @@ use std::mem::MaybeUninit;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use super::memory::has_room_for;
 use crate::task::{PendingSet, Task, Tracked};
 
 /// glibc maps a block of this size by itself.
@@ -242,8 +243,7 @@ impl Pool {
     #[cold]
     fn new_read(size: usize) -> Option<ReadBuffer> {
         // `vec!` cannot fail, so try first.
-        Block::default().try_reserve_exact(size).ok()?;
-        Some(Arc::new(Block(vec![0; size])))
+        has_room_for(size).then(|| Arc::new(Block(vec![0; size])))
     }
 
     /// Gives up a share of a read buffer. The last share brings the buffer back.

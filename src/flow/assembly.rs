@@ -30,10 +30,14 @@ impl Assembly {
         Self { bytes, larger: Vec::new(), missing, is_request }
     }
 
-    /// Adds a fragment. Returns false if it is empty, goes beyond the announced size, or finds no memory.
+    /// Returns whether a fragment of this size is valid: it is not empty, and stays within the announced size.
+    pub fn expects(&self, bytes: usize) -> bool {
+        (1..=self.missing).contains(&bytes)
+    }
+
+    /// Adds a fragment. Returns false if it is not [valid](Self::expects), or finds no memory.
     pub fn add(&mut self, fragment: &[u8], pool: &mut Pool) -> bool {
-        let fits =
-            (1..=self.missing).contains(&fragment.len()) && self.make_room(fragment.len(), pool).is_some();
+        let fits = self.expects(fragment.len()) && self.make_room(fragment.len(), pool).is_some();
         if fits {
             self.bytes.extend_from_slice(fragment);
             self.missing -= fragment.len();

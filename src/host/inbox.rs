@@ -196,8 +196,8 @@ impl Inbox {
 }
 
 impl Host for Inbox {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
-        self.events.push_back(event.into());
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        self.events.extend(outbox.check_copies(event, 1).map(OwnedEvent::from));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The host's side of the engine: the events that the host gets, and the outbox that it acts through. An
 //! event borrows the received record and does not copy it. Only [`Inbox`] copies the records.
 
+mod copies;
 mod inbox;
 mod outbox;
 mod session_events;

@@ -22,6 +22,8 @@ use crate::task::{PendingSet, Task, Tracked};
 
 /// How long a listener rests when it cannot accept.
 pub(crate) const REST: Duration = Duration::from_millis(100);
+/// Listeners leave so many file descriptors to the host's files and dials. With more, the usual limit of 1,024 would not allow 1,000 peers.
+pub(crate) const DESCRIPTORS_RESERVED: usize = 16;
 /// The most connections that a listener under TLS accepts before it queues again. The step of the last one comes behind it.
 const BURST_MAX: u8 = 15;
 /// Linux reports the network error of a waiting connection as an error of `accept`, and the next one may be sound. So a
@@ -175,15 +177,17 @@ impl Acceptors {
         Some(acceptor.owner)
     }
 
-    /// Accepts one connection, and returns it with the address of its other end.
+    /// Accepts one connection if the process `has_descriptor` for it, and returns it with the address of its other end.
     pub(crate) fn accept(
         &mut self,
         key: Key,
+        has_descriptor: bool,
         now: ClockTime,
         network: &Network,
     ) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
         let acceptor = self.all.get_mut(key).ok_or(Unaccepted::Empty)?;
-        let accepted = acceptor.socket.as_mut().ok_or(Unaccepted::Empty)?.accept(network);
+        let socket = acceptor.socket.as_mut().ok_or(Unaccepted::Empty)?;
+        let accepted = if has_descriptor { socket.accept(network) } else { Err(Unaccepted::Exhausted) };
         let (burst, failures) = (std::mem::take(&mut acceptor.burst), std::mem::take(&mut acceptor.failures));
         let accepted = match accepted {
             Err(Unaccepted::Failing) if failures < FAILURES_MAX => {

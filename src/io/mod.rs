@@ -53,7 +53,7 @@ mod system;
 pub(crate) mod tcp;
 mod transport;
 
-pub(crate) use self::acceptor::{Owner, REST, TlsStep};
+pub(crate) use self::acceptor::{DESCRIPTORS_RESERVED, Owner, REST, TlsStep};
 pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
 pub(crate) use self::direct::Record;
 pub use self::error::IoError;

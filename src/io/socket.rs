@@ -199,8 +199,10 @@ pub(crate) enum SocketEvent {
     /// The closed socket's connections are physically gone, and its id is no longer valid. Its endpoint can be
     /// dialled again.
     Stopped,
-    /// A listener with a socket for each connection has taken file descriptors, or has found none.
-    UsedDescriptors,
+    /// A listener of the direct transport has found no file descriptor beyond the host's reserve.
+    NoDescriptor,
+    /// A listener closes a connection because the peer has stalled in its handshake.
+    Stalled,
     /// A publisher now has this many subscribers. If it can know that, their filters have arrived.
     Subscribers(usize),
     /// A publisher on the direct transport has a new subscriber at an `ipc://` endpoint.
@@ -226,8 +228,10 @@ pub enum Handshake {
     Full,
     /// The two sides use different security mechanisms: one uses keys, and the other does not.
     Mechanism,
-    /// The other side closed the connection, or the handshake timed out. A wrong key looks the same.
+    /// The other side closed the connection, or the handshake of a dial timed out. A wrong key looks the same.
     CutOff,
+    /// A listener has closed the connection, and has reported [`SocketEvent::Stalled`].
+    Stalled,
     /// An accepted connection has closed without a byte, as a health check does. libzmq reports that as `CutOff`.
     NotBegun,
     /// The other side is a ZeroMQ socket of a type that does not fit. libzmq reports this only as a disconnect, as it does

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::direct::Direct;
 use super::shared::Quota;
-use super::socket::{Handshake, SocketId};
+use super::socket::SocketId;
 use super::stream::Stream;
 use super::tcp::Wakeup;
 use super::transport::{Io, Sockets};
@@ -110,7 +110,7 @@ impl Io {
     }
 
     pub(crate) fn cut_off(&mut self, link: Key) {
-        on_direct!(self, sockets => sockets.end(&mut self.shared, link.index(), Handshake::CutOff));
+        on_direct!(self, sockets => sockets.end_stalled(&mut self.shared, link.index()));
     }
 
     /// Ends a handshake that has taken too long, unless the link waits only for this engine.

@@ -61,10 +61,11 @@ impl Tcp<'_> {
     pub(crate) fn accept(
         &mut self,
         listener: Key,
+        has_descriptor: bool,
         number: u32,
         now: ClockTime,
     ) -> Result<(Stream, SocketAddr), Unaccepted> {
-        let (stream, remote) = self.0.acceptors.accept(listener, now, &self.0.network)?;
+        let (stream, remote) = self.0.acceptors.accept(listener, has_descriptor, now, &self.0.network)?;
         self.watch(stream, number).ok().zip(remote).ok_or(Unaccepted::Gone)
     }
 

@@ -308,7 +308,7 @@ impl Liveness {
         true
     }
 
-    /// Handles a valid record of a remote publisher, or any frame on a completion lane.
+    /// Handles a sign of life of a remote publisher or a completion lane.
     pub(crate) fn heard(&mut self, key: CheckKey, moment: &Moment) {
         let deadline = moment.watched.plus(PEER_DEADLINE);
         if self.find(key).is_some_and(|check| check.duty.is_passive() && check.deadline < deadline) {
@@ -319,17 +319,6 @@ impl Liveness {
     /// Gives a remote publisher this much time until its deadline, after a time in which its socket was not read.
     pub(crate) fn set_time_left(&mut self, key: CheckKey, left: Duration, moment: &Moment) {
         if self.find(key).is_some() {
-            self.arm(key.index, left, moment);
-        }
-    }
-
-    /// Postpones the deadline of a remote publisher by a time in which its input lay unread. It never has more time left than
-    /// right after a record.
-    pub(crate) fn excuse(&mut self, key: CheckKey, time: Duration, moment: &Moment) {
-        let Some(check) = self.find_mut(key) else { return };
-        check.deadline = check.deadline.plus(time).min(moment.watched.plus(PEER_DEADLINE));
-        let left = check.deadline.since(moment.watched);
-        if left > SECOND_LOOK {
             self.arm(key.index, left, moment);
         }
     }

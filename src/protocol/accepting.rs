@@ -52,7 +52,7 @@ fn evict(core: &mut Core, who: PendingConnection) {
     core.stats.counters.evictions += 1;
     match who {
         PendingConnection::Link(key) => core.io.cut_off(key),
-        PendingConnection::Session(key) => session::handshake::refuse_silently(core, key),
+        PendingConnection::Session(key) => session::handshake::evict(core, key),
     }
 }
 

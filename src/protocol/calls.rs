@@ -18,14 +18,16 @@
 mod burst;
 mod joining;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 pub(crate) use self::{burst::Bursting, joining::Picked};
 use super::closing::notices;
 use super::lifecycle;
 use super::transfer::writable::has_room;
-use super::transfer::{egress, writable};
+use super::transfer::{egress, places, writable};
 use crate::clock::RealTime;
+use crate::collections::memory::has_room_for;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
@@ -156,7 +158,8 @@ fn request(
     let bytes = size(&plain(Correlation::new(1).ok_or(SendError::TooManyRequests)?), parts);
     let connection = pick(core, to, parts, bytes, CallKind::Request)?;
     let picked = core.table.get(connection).ok_or(LOST)?;
-    if !picked.has_place(&core.requests) {
+    let is_trial = !picked.has_free_place(&core.requests);
+    if is_trial && !picked.has_place(&core.requests) {
         return Err(refuse_for_place(core, to, connection, bytes));
     }
     // The time-out is sent along if the peer understands it, unless that would exceed the peer's size limit.
@@ -186,6 +189,9 @@ fn request(
         note_keyed_refusal(core, to, connection, error);
     } else if let Some(picked) = core.table.get_mut(connection).filter(|_| is_timed) {
         picked.queue.note_timed_request(now);
+    }
+    if is_trial && sent.is_ok() {
+        places::begin_trial(core, connection, request);
     }
     sent.map(|()| request)
 }
@@ -398,10 +404,19 @@ fn select(
 ) -> Result<ConnectionIx, SendError> {
     let Core { topologies, table, loopback, config, requests, .. } = core;
     let is_request = kind == CallKind::Request;
+    let has_room = |member: &Connection| has_room(member, batched_for(member), loopback, config);
+    let allows_trial = Cell::new(false);
     let takes_call = |member: &Connection| {
-        (!is_request || member.has_place(requests)) && has_room(member, batched_for(member), loopback, config)
+        let is_free = !is_request || member.has_free_place(requests);
+        allows_trial.update(|allows| allows || !is_free && member.has_place(requests));
+        is_free && has_room(member)
     };
-    match selection::select(topologies, table, requests, (to, is_request), takes_call)? {
+    let mut destination = selection::select(topologies, table, requests, (to, is_request), takes_call)?;
+    if matches!(destination, Destination::Full(_)) && allows_trial.get() {
+        let takes_trial = |member: &Connection| member.has_place(requests) && has_room(member);
+        destination = selection::select(topologies, table, requests, (to, is_request), takes_trial)?;
+    }
+    match destination {
         Destination::Connection(connection) => {
             if let Some((channel, key)) = to.keyed() {
                 keep_key_order(core, connection, channel, key)?;
@@ -501,6 +516,7 @@ fn send_payload(
     }
     let mut connection = core.table.get_mut(index).ok_or(LOST)?;
     check_size(connection, bytes)?;
+    check_memory(bytes, 1)?;
     let batched = batch::batched_bytes(bytes, parts.len());
     if !has_room(connection, batched, &core.loopback, &core.config) {
         // A node's reply to itself always has room, because the number of open requests is bounded.
@@ -546,6 +562,15 @@ fn size(record: &Record<'_>, parts: &[&[u8]]) -> usize {
 fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
     let bytes_max = connection.peer_bytes_max;
     if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
+}
+
+/// Refuses a large record if there is no memory for so many copies of it.
+#[inline]
+pub(super) fn check_memory(bytes: usize, copies: usize) -> Result<(), SendError> {
+    /// With less, records for which the pool has a buffer would pay for the check.
+    const CHECKED_FROM: usize = 16 << 20;
+    let has_room = bytes < CHECKED_FROM || has_room_for(bytes.saturating_mul(copies));
+    if has_room { Ok(()) } else { Err(SendError::OutOfMemory) }
 }
 
 /// Returns the lane that carries replies to the peer of an application lane.

@@ -21,6 +21,7 @@ pub(crate) mod receiving;
 pub(crate) mod retransmission;
 pub(crate) mod session;
 mod shedding;
+mod strangers;
 pub(crate) mod tasks;
 mod time_outs;
 pub(crate) mod timers;

@@ -3,8 +3,8 @@
 
 use super::hints;
 use crate::clock::ClockTime;
-use crate::requests::deadlines::{Asked, Deadlines, StatusNanos};
-use crate::requests::overload::Wait;
+use crate::requests::deadlines::{Asked, Deadlines, StatusNanos, caller_of};
+use crate::requests::overload::{Caller, Wait};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::events::Counters;
@@ -50,20 +50,25 @@ pub(super) fn judge(
 fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: ClockTime) -> Option<Wait> {
     let applies = topology.policy.sheds_load && topology.policy.request_wait_max.is_none();
     let wait = connection.calls.deadlines.wait(asked, now).filter(|_| applies)?;
-    Some(Wait { is_given_up: wait.is_given_up || connection.has_ended(), ..wait })
+    Some(if connection.has_ended() { left(wait) } else { wait })
+}
+
+/// Returns a wait whose caller has left.
+fn left(wait: Wait) -> Wait {
+    Wait { caller: if wait.caller == Caller::Waits { Caller::Cancelled } else { wait.caller }, ..wait }
 }
 
 /// Notes the end of a request that [has waited](Asked::has_waited), whatever has ended it. If its caller has given it up, or
-/// `is_leaving`, the server is overloaded.
+/// `is_leaving`, the server may be overloaded.
 #[cold]
 pub(super) fn note_end(core: &mut Core, index: ConnectionIx, asked: &Asked, is_leaving: bool) {
     let now = core.clock_now();
     let Some(connection) = core.table.get_mut(index) else { return };
     let topology = core.topologies.get_mut(connection.topology);
     let Some(wait) = wait_of(topology, connection, asked, now) else { return };
-    if wait.is_given_up || is_leaving {
-        topology.overload.note_evidence(wait.timeout, now);
-    } else {
+    let wait = if is_leaving { left(wait) } else { wait };
+    topology.overload.note_end(wait.caller, wait.timeout, now);
+    if wait.caller == Caller::Waits {
         connection.calls.deadlines.last_waited = Some((asked.record, wait.timeout));
     }
 }
@@ -76,6 +81,6 @@ pub(super) fn note_given_up(
     now: ClockTime,
 ) {
     if let Some((_, timeout)) = deadlines.last_waited.filter(|(record, _)| *record == request.record()) {
-        topology.overload.note_evidence(timeout, now);
+        topology.overload.note_end(caller_of(request), timeout, now);
     }
 }

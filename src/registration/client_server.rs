@@ -192,7 +192,8 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let checked = node.credentials.check(core, (ClientKind::AsPeer, &[&bind]), None)?;
     let (index, kind) =
         (core.next_topology(), Listen::Router { identity: Lane::Application.bound_identity() });
-    let frames = FrameBound { bytes_max: node.bytes_max, has_secret: checked.secret.is_some(), policy };
+    let frames =
+        FrameBound { bytes_max: node.chosen_bytes_max, has_secret: checked.secret.is_some(), policy };
     let attached = Attached::Listener { topology: index, routes: Box::default() };
     let (socket, bound) = checked.listen(
         core,
@@ -201,10 +202,10 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         (attached, Traffic::Application),
     )?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
-    let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
+    let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max() };
     let body = node.body(core, service, endpoint, vec![(channel, weight)]);
     let end = TopologyEnd::Server { socket, bound: bound.clone() };
-    let topology = Topology::new(topology, Some(body), node.bytes_max, None, end);
+    let topology = Topology::new(topology, Some(body), node.bytes_max(), None, end);
     checked.register(core, index, Topology { policy, ..topology });
     Ok(bound)
 }
@@ -227,10 +228,10 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
     let checked = node.credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
-    let body = node.body(core, Service::Client { channel, max_message: node.bytes_max }, None, Vec::new());
+    let body = node.body(core, Service::Client { channel, max_message: node.bytes_max() }, None, Vec::new());
     let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
     let (index, is_described) = (core.next_topology(), registry.is_some());
-    let topology = Topology::new(topology, Some(body), node.bytes_max, registry, end);
+    let topology = Topology::new(topology, Some(body), node.bytes_max(), registry, end);
     checked.register(core, index, Topology { policy, ..topology });
     replace_servers(core, index, wanted, is_described);
     Ok(())
@@ -316,7 +317,7 @@ fn is_wanted_by(client: TopologyIx, intent: &Intent) -> bool {
 fn check(host: &HostStatus, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
     host.check_running()?;
     check_policy(policy)?;
-    check_limit(node.bytes_max)
+    check_limit(node.bytes_max())
 }
 
 /// Refuses a limit on records that is too small.

@@ -40,7 +40,8 @@ impl Credentials {
         (clients, binds): (ClientKind, &[&BindEndpoint]),
         wanted: Option<&[Wanted]>,
     ) -> Result<Checked, RegisterError> {
-        let duties = Duties { listens: !binds.is_empty(), dials: wanted.is_some() };
+        let duties =
+            Duties { listens: !binds.is_empty(), dials: wanted.is_some(), guards: self.secret.is_none() };
         let tls = tls::settle(&core.io, &core.config, self.tls.as_ref(), duties)?;
         keys::check_binds(&core.io, self.keys.as_ref(), binds)?;
         let endpoints = wanted.unwrap_or_default().iter().map(|(endpoint, _)| endpoint);

@@ -143,11 +143,11 @@ impl Publisher {
         self
     }
 
-    /// Sets the largest record that [`publish`](crate::Engine::publish) accepts, topic and parts together, in bytes. 0
-    /// means no limit and is the default. Any other limit must be at least
+    /// Sets the largest record that [`publish`](crate::Engine::publish) accepts, topic and parts together, in bytes.
+    /// Default 256 MiB. 0 means no limit. Any other limit must be at least
     /// [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN).
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.common.message_bytes_max = bytes;
+        self.common.message_bytes_max = Some(bytes);
         self
     }
 
@@ -416,8 +416,8 @@ impl Subscriber {
         self
     }
 
-    /// Sets the largest record that the subscriber accepts, topic and parts together, in bytes. 0 means no
-    /// limit and is the default. Any other limit must be at least
+    /// Sets the largest record that the subscriber accepts, topic and parts together, in bytes. Default 256 MiB. 0 means no
+    /// limit. Any other limit must be at least
     /// [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN).
     ///
     /// The publisher does not learn the limit. If it sends a larger record, the record is not delivered, and
@@ -432,7 +432,7 @@ impl Subscriber {
     /// limit.
     #[doc(alias = "ZMQ_MAXMSGSIZE")]
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.common.message_bytes_max = bytes;
+        self.common.message_bytes_max = Some(bytes);
         self
     }
 }
@@ -535,7 +535,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound, check, state };
-    checked.register(core, index, Topology::new(topology, None, common.message_bytes_max, None, end));
+    checked.register(core, index, Topology::new(topology, None, common.record_bytes_max(), None, end));
     publishing::beacon(core, index);
     Ok(first)
 }
@@ -595,7 +595,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let settings = Settings {
         numbering: common.numbering,
         channel: channel_id(publisher_channel.as_ref().unwrap_or(&channel)),
-        bytes_max: common.message_bytes_max as usize,
+        bytes_max: common.record_bytes_max() as usize,
         frames_max: common.frames(1),
         latest: common.latest_bound(),
         has_backpressure,
@@ -604,7 +604,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let end = TopologyEnd::Subscriber(fanout::Subscription::new(settings, filters));
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
-    checked.register(core, index, Topology::new(topology, None, common.message_bytes_max, registry, end));
+    checked.register(core, index, Topology::new(topology, None, common.record_bytes_max(), registry, end));
     intents::replace(core, index, wanted, is_described);
     Ok(())
 }

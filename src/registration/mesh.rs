@@ -181,7 +181,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let checked = node.credentials.check(core, (clients, &binds), Some(&wanted))?;
     let index = core.next_topology();
     let frames = FrameBound {
-        bytes_max: limit::frame_bytes_max(node.bytes_max),
+        bytes_max: node.chosen_bytes_max.map(limit::frame_bytes_max),
         has_secret: checked.secret.is_some(),
         policy,
     };
@@ -198,7 +198,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let mut members = Members::new(core.first_pick);
     members.arrived(&node.rid, loopback, None, serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
-    let topology = Topology::new(name, Some(body), node.bytes_max, None, end);
+    let topology = Topology::new(name, Some(body), node.bytes_max(), None, end);
     checked.register(core, index, Topology { policy, ..topology });
     let is_paused = core.is_paused(index);
     core.loopback.add_node(loopback, is_paused, policy.queue_bound());
@@ -211,7 +211,7 @@ fn check(host: &HostStatus, topologies: &Topologies, node: &MeshNode) -> Result<
     if topologies.mesh(&node.mesh).is_some() {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
-    client_server::check_limit(node.node.bytes_max)?;
+    client_server::check_limit(node.node.bytes_max())?;
     check_policy(&node.policy)?;
     if node.serves.len() > SERVES_MAX {
         return Err(RegisterError::TooManyChannels { channels: node.serves.len() });
@@ -295,7 +295,7 @@ fn loopback_connection(
     (connection.peer, connection.peer_state) = (Some(peer), core.host.state);
     connection.calls.is_extended = true;
     connection.calls.places = policy.requests_per_member_max.map(Places::new).map(Box::new);
-    connection.set_peer_limit(node.bytes_max);
+    connection.set_peer_limit(node.bytes_max());
     core.table.insert(connection)
 }
 

@@ -1,6 +1,7 @@
 //! What a server, a client and a mesh node say of themselves in their admissions.
 
 use super::credentials::Credentials;
+use crate::config::MESSAGE_BYTES_DEFAULT;
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
 use crate::protocol::transfer::credit;
@@ -13,7 +14,8 @@ pub(super) struct Node {
     pub(super) rid: Rid,
     pub(super) generation: Generation,
     pub(super) security: SecurityId,
-    pub(super) bytes_max: u32,
+    /// The host's `message_bytes_max`.
+    pub(super) chosen_bytes_max: Option<u32>,
     pub(super) credentials: Credentials,
 }
 
@@ -25,9 +27,14 @@ impl Node {
             rid,
             generation,
             security: SecurityId::default(),
-            bytes_max: 0,
+            chosen_bytes_max: None,
             credentials: Credentials::default(),
         }
+    }
+
+    /// Returns the limit on records, or 0 for none.
+    pub(super) fn bytes_max(&self) -> u32 {
+        self.chosen_bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT)
     }
 
     pub(super) fn body(
@@ -38,7 +45,7 @@ impl Node {
         channels: Vec<(ChannelName, Weight)>,
     ) -> AdmissionBody {
         let extensions =
-            credit::extensions(&core.config, self.bytes_max, matches!(service, Service::RouteMesh { .. }));
+            credit::extensions(&core.config, self.bytes_max(), matches!(service, Service::RouteMesh { .. }));
         let (rid, generation, security) = (self.rid.clone(), self.generation, self.security.clone());
         AdmissionBody::new(
             Identity { service, rid, generation, security, endpoint },
@@ -83,8 +90,8 @@ macro_rules! says_of_itself {
                 self
             }
 
-            /// Sets the largest record that this end accepts, header and parts together, in bytes. 0 means no
-            /// limit and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers
+            /// Sets the largest record that this end accepts, header and parts together, in bytes. Default 256 MiB. 0 means no
+            /// limit. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers
             /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
             /// connection.
             ///
@@ -95,7 +102,7 @@ macro_rules! says_of_itself {
             /// ZeroMQ frames of unauthenticated peers to this size, or to 1 MiB if that is more.
             #[doc(alias = "ZMQ_MAXMSGSIZE")]
             pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-                self.node.bytes_max = bytes;
+                self.node.chosen_bytes_max = Some(bytes);
                 self
             }
         }

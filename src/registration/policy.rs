@@ -1,6 +1,6 @@
 //! The settings of windows, send queues and calls, which servers, clients and mesh nodes share.
 
-use crate::config::{Config, ConfigError, bound, check_window};
+use crate::config::{Config, ConfigError, MESSAGE_BYTES_DEFAULT, bound, check_window};
 use crate::endpoint::BindEndpoint;
 use crate::state::topology::Policy;
 use crate::wire::HEAD_BYTES_MAX;
@@ -144,8 +144,8 @@ pub(super) fn check_policy(policy: &Policy) -> Result<(), ConfigError> {
 /// What decides the largest frame of a listener. Nothing else bounds what libzmq stores of a stranger's handshake.
 #[derive(Clone, Copy)]
 pub(super) struct FrameBound {
-    /// The largest frame that the limit on records allows; 0 if there is no limit.
-    pub(super) bytes_max: u32,
+    /// The largest frame that the host's limit on records allows, if it has set that; 0 for no limit.
+    pub(super) bytes_max: Option<u32>,
     pub(super) has_secret: bool,
     pub(super) policy: Policy,
 }
@@ -155,12 +155,12 @@ impl FrameBound {
     /// records in fragments that fit its window. Any other listener may have peers that send them whole.
     pub(super) fn at(self, bind: &BindEndpoint, config: &Config) -> u32 {
         let ceiling = config.window_ceiling(self.policy.window_bytes_max, bind.socket_addr().is_none());
+        let gets_fragments = (self.has_secret || self.policy.requires_credit) && config.flow_control;
+        let unlimited = if gets_fragments { 2 * ceiling.max(HEAD_BYTES_MAX as u32) } else { u32::MAX };
         match self.bytes_max {
-            0 if (self.has_secret || self.policy.requires_credit) && config.flow_control => {
-                2 * ceiling.max(HEAD_BYTES_MAX as u32)
-            }
-            0 => u32::MAX,
-            bytes => bytes,
+            None => unlimited.min(MESSAGE_BYTES_DEFAULT),
+            Some(0) => unlimited,
+            Some(bytes) => bytes,
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::state::sessions::Sessions;
 use crate::state::sessions::{Group, Limits, Port, Role, SessionTotals};
 use crate::tls::Tls;
 use crate::wire::session::http;
+use crate::wire::session::origins::Origins;
 
 const DEFAULTS: Limits = Limits {
     payload_bytes_max: 64 << 10,
@@ -80,6 +81,7 @@ pub struct SessionListener {
     channel: ChannelName,
     bind: BindEndpoint,
     subprotocols: Vec<Box<str>>,
+    origins: Vec<Box<str>>,
     limits: Limits,
     tls: Option<Tls>,
 }
@@ -107,7 +109,7 @@ pub struct SessionDialler {
 impl SessionListener {
     /// Describes a listener. The name appears in events and metrics, and not on the wire.
     pub fn new(channel: ChannelName, bind: BindEndpoint) -> Self {
-        Self { channel, bind, subprotocols: Vec::new(), limits: DEFAULTS, tls: None }
+        Self { channel, bind, subprotocols: Vec::new(), origins: Vec::new(), limits: DEFAULTS, tls: None }
     }
 
     /// Sets the most open sessions. A further client is refused. Default 16,384, 1 to 1,000,000.
@@ -152,8 +154,8 @@ impl SessionListener {
         self
     }
 
-    /// Sets the memory for the input of all sessions together. No limit by default; at least 256 KiB and four times
-    /// `payload_bytes_max`, and at most 1 TiB.
+    /// Sets the memory for the input of all sessions together. Default 256 MiB, or 64 times `payload_bytes_max` if that is more. It must
+    /// be at least 256 KiB and four times `payload_bytes_max`, and at most 1 TiB.
     ///
     /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
     /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. Smaller
@@ -175,6 +177,20 @@ impl SessionListener {
     /// and signs such as `.` and `-`.
     pub fn subprotocol(mut self, name: &str) -> Self {
         self.subprotocols.push(name.into());
+        self
+    }
+
+    /// Lets the pages of a site open a WebSocket, such as `https://game.example` or `http://10.0.0.5:8080`. `*` stands for all sites, and
+    /// `null` for local files and sandboxed frames.
+    ///
+    /// Any site can make its visitor's browser connect to that visitor's own machine. So by default, a listener on loopback answers HTTP 403
+    /// to an `http` or `https` origin that is not on loopback, unless the request has come through a proxy: with `Forwarded`,
+    /// `X-Forwarded-For` or [`proxy_protocol`](Self::proxy_protocol). Other listeners admit every origin.
+    ///
+    /// Once you list origins, all others are refused. Only a listener on loopback still admits those on loopback. A client without an
+    /// `Origin` is no browser, and is always admitted, so this is no login.
+    pub fn allow_origin(mut self, origin: &str) -> Self {
+        self.origins.push(origin.into());
         self
     }
 
@@ -334,13 +350,17 @@ macro_rules! limits {
 limits!(SessionListener SessionDialler);
 
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
-    let SessionListener { channel, bind, subprotocols, limits, tls } = listener;
+    let SessionListener { channel, bind, subprotocols, origins, mut limits, tls } = listener;
     check(&core.host, &core.sessions, &channel, &limits, true)?;
+    limits.input_budget_bytes.get_or_insert((64 * u64::from(limits.payload_bytes_max)).max(256 << 20));
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
     check_scheme(scheme, tls.as_ref(), Duties::LISTENS)?;
     if !subprotocols.iter().all(|name| http::is_subprotocol(name)) {
         return Err(RegisterError::Subprotocol);
     }
+    // Behind a load balancer, a listener on loopback is a public one.
+    let is_local = address.ip().to_canonical().is_loopback() && !limits.has_proxy_protocol;
+    let origins = Origins::new(&origins, is_local).ok_or(RegisterError::Origin)?;
     let (socket, bound) = core
         .io
         .tcp()
@@ -353,7 +373,7 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
         core,
         channel,
         (scheme, bound),
-        Role::Listener(Box::new(Port::new(socket, subprotocols))),
+        Role::Listener(Box::new(Port::new(socket, subprotocols, origins))),
         &limits,
         tls,
     );

@@ -41,15 +41,17 @@ pub(super) use takes_tls;
 pub(super) struct Duties {
     pub(super) listens: bool,
     pub(super) dials: bool,
+    /// Whether only TLS could keep strangers out: the end speaks ZeroMQ, and has no secret.
+    pub(super) guards: bool,
 }
 
 impl Duties {
-    pub(super) const LISTENS: Self = Self { listens: true, dials: false };
-    pub(super) const DIALS: Self = Self { listens: false, dials: true };
+    pub(super) const LISTENS: Self = Self { listens: true, dials: false, guards: false };
+    pub(super) const DIALS: Self = Self { listens: false, dials: true, guards: false };
 
-    fn of(Topology { end, .. }: &Topology) -> Self {
+    fn of(Topology { end, secret, .. }: &Topology) -> Self {
         let dials = !matches!(end, TopologyEnd::Server { .. } | TopologyEnd::Publisher { .. });
-        Self { listens: end.listening()[0].is_some(), dials }
+        Self { listens: end.listening()[0].is_some(), dials, guards: secret.is_none() }
     }
 
     pub(super) fn check(self, tls: &Tls) -> Result<(), RegisterError> {
@@ -59,7 +61,10 @@ impl Duties {
         if let Some(key) = tls.unusable_authorities(!self.listens) {
             return Err(RegisterError::TlsAuthoritiesUnsupported { key });
         }
-        if tls.lacks_authorities(self.dials) { Err(RegisterError::TlsAuthoritiesMissing) } else { Ok(()) }
+        if tls.lacks_authorities(self.dials) {
+            return Err(RegisterError::TlsAuthoritiesMissing);
+        }
+        if self.guards && tls.needs_secret() { Err(RegisterError::TlsAdmitsEverybody) } else { Ok(()) }
     }
 }
 

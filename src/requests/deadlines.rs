@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::overload::Wait;
+use super::overload::{Caller, Wait};
 use crate::clock::ClockTime;
 use crate::wire::calls::GivenUp;
 
@@ -70,8 +70,12 @@ pub(crate) struct Asked {
     pub(crate) record: u64,
     pub(crate) arrived: ClockTime,
     pub(crate) deadline: Option<ClockTime>,
-    /// Whether it was let through after a long wait. If its caller then gives it up, that shows overload (`overload.rs`).
+    /// Whether it was let through after a long wait. If its caller then gives it up, that can show overload (`overload.rs`).
     pub(crate) has_waited: bool,
+}
+
+pub(crate) fn caller_of(request: GivenUp) -> Caller {
+    if request.has_timed_out() { Caller::TimedOut } else { Caller::Cancelled }
 }
 
 #[derive(Debug, Default)]
@@ -156,10 +160,13 @@ impl Deadlines {
     pub(crate) fn wait(&self, asked: &Asked, now: ClockTime) -> Option<Wait> {
         let (deadline, entry) = (asked.deadline?, self.entry_of(asked));
         let end = entry.filter(|(request, _)| !request.has_timed_out()).map_or(now, |(_, at)| at);
+        let unreported = if deadline <= now { Caller::TimedOut } else { Caller::Waits };
         Some(Wait {
+            arrived: asked.arrived,
             waited: end.nanos_since(asked.arrived),
             timeout: deadline.nanos_since(asked.arrived),
-            is_given_up: entry.is_some() || deadline <= now,
+            caller: entry.map_or(unreported, |(request, _)| caller_of(request)),
+            was_long: asked.has_waited,
         })
     }
 

@@ -37,7 +37,7 @@ pub struct ReplyToken {
 /// | `WouldBlock` | keep the token and the parts, and try again at [`Event::Writable`](crate::Event::Writable); an [`Unclaimed`](crate::Unclaimed) must be claimed to be kept |
 /// | `RouteNotConnected` | drop it: the caller no longer waits |
 /// | `RequestGone` | if another engine made the token, use it there; otherwise drop it: the caller no longer waits |
-/// | `TooLarge`, `TooManyParts` | send another answer, decline, or give it to [`Outbox::forget`](crate::Outbox::forget) |
+/// | `TooLarge`, `TooManyParts`, `OutOfMemory` | send another answer, decline, or give it to [`Outbox::forget`](crate::Outbox::forget) |
 ///
 /// An answer from within the request's own handler meets `WouldBlock` only if the caller is a peer without flow
 /// control. If an [`Unclaimed`](crate::Unclaimed) is dropped, the engine tries once to decline its request. If a

@@ -9,10 +9,12 @@
 //! | up to three quarters | declined while the server *sheds*, and otherwise handled |
 //! | longer | declined, and is *evidence* of overload |
 //!
-//! A request of the second row is evidence too if its caller gives it up before the answer arrives: a caller can be less patient
-//! than its time-out says, and the time on the way is unknown. Evidence makes the server shed, until it has declined nothing for two
-//! time-outs. One limit alone would not do: a quarter declines the bursts of a healthy server, and
-//! with three quarters a slow handler gives only late answers.
+//! A request of the second row is evidence too if its caller times out before the answer arrives, because the time on the way is
+//! unknown. Evidence makes the server shed, until it has declined nothing for two time-outs. One limit alone would not do: a quarter
+//! declines the bursts of a healthy server, and with three quarters a slow handler gives only late answers.
+//!
+//! A caller can also be less patient than its time-out says, and cancel or leave. But callers do that for many reasons, so it is evidence
+//! only in a [`Backlog`] that outlasts any healthy burst, and in which they give up most requests.
 //!
 //! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
 //! patient one declined.
@@ -25,20 +27,68 @@ const QUIET_TIMEOUTS: u64 = 2;
 /// Shedding also ends after this many time-outs in all. Otherwise one stall would make a server shed for ever, if a caller replaces
 /// each declined request at once. With fewer, a lasting overload would more often pass through a time of long waits.
 const SHEDDING_TIMEOUTS_MAX: u64 = 16;
+/// Cancelled requests must be the majority for this part of their time-out. With a shorter time, one batch of cancellations would pass
+/// for overload. With a longer one, each overload would begin with more answers that nobody waits for.
+const CANCELLING_DIVISOR: u64 = 8;
 
-/// How long a request has waited, and its time-out, in nanoseconds.
+/// The wait of one request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wait {
+    pub(crate) arrived: ClockTime,
+    /// In nanoseconds, like `timeout`.
     pub(crate) waited: u64,
     pub(crate) timeout: u64,
-    /// Whether its caller has timed out, has cancelled it, or is gone.
-    pub(crate) is_given_up: bool,
+    pub(crate) caller: Caller,
+    /// Whether an earlier check has found it [long](Self::is_long).
+    pub(crate) was_long: bool,
+}
+
+/// Whether the caller of a request still waits for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Waits,
+    TimedOut,
+    /// It has cancelled the request, or is gone.
+    Cancelled,
 }
 
 impl Wait {
     #[inline]
     pub(crate) fn is_long(self) -> bool {
         self.waited > self.timeout / 4
+    }
+}
+
+/// An unbroken series of long waits: each request had arrived when the one before it was checked.
+#[derive(Debug, Default)]
+struct Backlog {
+    /// The checks of its first and its latest request.
+    since: ClockTime,
+    last: ClockTime,
+    /// By how many the cancelled requests outnumber the others, counted from `cancelled_since`.
+    cancelled_lead: u32,
+    cancelled_since: ClockTime,
+}
+
+impl Backlog {
+    fn note_long_wait(&mut self, wait: Wait, now: ClockTime) {
+        if wait.arrived > self.last {
+            *self = Self { since: now, ..Self::default() };
+        }
+        self.last = now;
+        self.cancelled_lead = self.cancelled_lead.saturating_sub((!wait.was_long).into());
+    }
+
+    /// Notes that one of its requests was cancelled. Returns whether that is evidence of overload.
+    fn note_cancelled(&mut self, timeout: u64) -> bool {
+        if self.cancelled_lead == 0 {
+            self.cancelled_since = self.last;
+        }
+        // This also takes back what the request has counted as one of the others.
+        self.cancelled_lead = self.cancelled_lead.saturating_add(2);
+        // The long waits of a healthy burst lie between one and three quarters of its time-out.
+        self.last.nanos_since(self.since) > timeout / 2
+            && self.last.nanos_since(self.cancelled_since) > timeout / CANCELLING_DIVISOR
     }
 }
 
@@ -50,6 +100,7 @@ pub(crate) struct Overload {
     last: ClockTime,
     /// The longest time-out among its evidence, in nanoseconds.
     timeout: u64,
+    backlog: Backlog,
 }
 
 impl Overload {
@@ -59,9 +110,14 @@ impl Overload {
         if !wait.is_long() {
             return false;
         }
-        if wait.waited > three_quarters(wait.timeout) || wait.is_given_up {
+        self.backlog.note_long_wait(wait, now);
+        if wait.waited > three_quarters(wait.timeout) || wait.caller == Caller::TimedOut {
             self.note_evidence(wait.timeout, now);
             return true;
+        }
+        // A request that was let through is counted at its end.
+        if !wait.was_long {
+            self.note_end(wait.caller, wait.timeout, now);
         }
         let is_shed = self.is_shedding(now) && is_about_at_most(wait.timeout, self.timeout);
         if is_shed {
@@ -70,10 +126,22 @@ impl Overload {
         is_shed
     }
 
+    /// Notes whether the caller of a request with a long wait has waited for its end.
+    pub(crate) fn note_end(&mut self, caller: Caller, timeout: u64, now: ClockTime) {
+        let is_evidence = match caller {
+            Caller::Waits => false,
+            Caller::TimedOut => true,
+            Caller::Cancelled => self.backlog.note_cancelled(timeout),
+        };
+        if is_evidence {
+            self.note_evidence(timeout, now);
+        }
+    }
+
     /// Notes that a request with this time-out has waited too long to be answered in time.
-    pub(crate) fn note_evidence(&mut self, timeout: u64, now: ClockTime) {
+    fn note_evidence(&mut self, timeout: u64, now: ClockTime) {
         if !self.is_shedding(now) {
-            *self = Self { since: now, last: now, timeout };
+            (self.since, self.last, self.timeout) = (now, now, timeout);
         }
         self.timeout = self.timeout.max(timeout);
         self.prolong(timeout, now);
@@ -115,7 +183,11 @@ mod tests {
     }
 
     fn sheds(overload: &mut Overload, now: u64, waited: u64, timeout: u64) -> bool {
-        overload.sheds(Wait { waited, timeout, is_given_up: false }, at(now))
+        overload.sheds(wait(now, waited, timeout, Caller::Waits), at(now))
+    }
+
+    fn wait(now: u64, waited: u64, timeout: u64, caller: Caller) -> Wait {
+        Wait { arrived: at(now).minus_nanos(waited), waited, timeout, caller, was_long: false }
     }
 
     /// The declines of the latest period, from which each rule is worked out.
@@ -140,11 +212,11 @@ mod tests {
                 && now < self.0[0].at + 16 * longest
         }
 
-        fn sheds(&mut self, Wait { waited, timeout, is_given_up }: Wait, now: u64) -> bool {
+        fn sheds(&mut self, Wait { waited, timeout, caller, .. }: Wait, now: u64) -> bool {
             if !self.is_shedding(now) {
                 self.0.clear();
             }
-            let is_evidence = 4 * waited > 3 * timeout || is_given_up;
+            let is_evidence = 4 * waited > 3 * timeout || caller == Caller::TimedOut;
             let is_shed = 4 * waited > timeout && (is_evidence || 3 * timeout <= 4 * Self::longest(&self.0));
             self.0.extend(is_shed.then_some(Decline { at: now, timeout, is_evidence }));
             is_shed
@@ -161,7 +233,8 @@ mod tests {
                 let timeout = dice.pick(&[0, 40, 96, 100, 128, 400]);
                 let waited_max = if dice.below(rarity) == 0 { 2 * timeout } else { 3 * timeout / 4 };
                 let (waited, timeout) = (dice.below(waited_max + 1) as u64, timeout as u64);
-                let wait = Wait { waited, timeout, is_given_up: dice.below(5 * rarity) == 0 };
+                let caller = if dice.below(5 * rarity) == 0 { Caller::TimedOut } else { Caller::Waits };
+                let wait = wait(now, waited, timeout, caller);
                 assert_eq!(overload.sheds(wait, at(now)), model.sheds(wait, now), "{wait:?} at {now}");
             }
         });
@@ -202,6 +275,36 @@ mod tests {
             let goodput = goodput(dice, workers, handler, load);
             assert!(goodput >= 90, "{goodput} % at {load} % load, with {workers} workers of {handler} ns");
         });
+    }
+
+    #[test]
+    fn no_cancellations_get_a_request_of_a_healthy_burst_declined() {
+        with_seeds(200, |dice, _| {
+            let (mut overload, requests, rarity) =
+                (Overload::default(), 1 + dice.below(300), 1 + dice.below(4));
+            for start in [1, 2, 3].map(|burst| burst * SECOND) {
+                for waited in (0..requests as u64).map(|at| at * three_quarters(SECOND) / requests as u64) {
+                    let caller = if dice.below(rarity) == 0 { Caller::Cancelled } else { Caller::Waits };
+                    assert!(
+                        !overload.sheds(wait(start + waited, waited, SECOND, caller), at(start + waited))
+                    );
+                }
+            }
+        });
+    }
+
+    #[test]
+    fn a_lasting_backlog_is_shed_only_if_its_callers_keep_cancelling_most_of_it() {
+        // Of each 100 requests in a time-out, so many in a row are cancelled.
+        for (cancelled, is_overload) in [(1, false), (10, false), (60, true)] {
+            let mut overload = Overload::default();
+            let is_shed = (100..1_000).any(|number| {
+                let caller = if number % 100 < cancelled { Caller::Cancelled } else { Caller::Waits };
+                let now = number * SECOND / 100;
+                overload.sheds(wait(now, SECOND / 2, SECOND, caller), at(now))
+            });
+            assert_eq!(is_shed, is_overload, "{cancelled}");
+        }
     }
 
     #[test]

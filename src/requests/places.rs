@@ -1,40 +1,70 @@
 //! The limit on the requests that one member has from this host, like the prefetch count of AMQP.
 //!
 //! Each pending request takes one of the member's *places*. A request that was cancelled or has timed out is *abandoned*: its caller
-//! has the outcome, but the member may still be working on it. So it keeps its place until the member answers it, or until
-//! [`ABANDONED_TIME_MAX`] has passed.
+//! has the outcome, but the member may still be working on it. So it keeps its place until the member answers it.
+//!
+//! That answer may never come: the worker hangs, or it has dropped the request and is idle. Only another request can tell which. So
+//! after [`ABANDONED_TIME_MAX`] the request is *overdue*, and its place may take a *trial*: a request for which no other place is free.
+//! If the member handles the trial, all overdue places are free. Otherwise the next trial waits for that time again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::clock::ClockTime;
 
-/// How long an abandoned request keeps its place without an answer, which a server may never send. With less, a long job would more
-/// often get another one queued behind it. With more, a worker that has dropped a request would stay idle for longer.
+/// How long the place of an abandoned request takes no other. With less, more jobs would fail behind a long or hung one. With more, a
+/// worker that has dropped a request would stay idle for longer.
 pub(crate) const ABANDONED_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// The places of one member.
+/// The places of one member. Requests are known by their correlations.
 #[derive(Debug)]
 pub(crate) struct Places {
     limit: u32,
-    /// The correlation of each abandoned request, and when its place returns, the earliest first. `limit` bounds their number.
+    /// The abandoned requests, and when each will be overdue, the earliest first. `limit` bounds their number.
     abandoned: VecDeque<(u64, ClockTime)>,
+    /// The last `limit` overdue requests.
+    overdue: VecDeque<u64>,
+    /// The latest trial.
+    trial: Option<u64>,
+    /// Set while that is too recent for another.
+    next_trial_at: Option<ClockTime>,
     /// Whether a request to this one member was refused, so that the host waits for `Event::Writable`.
     pub(crate) is_wanted: bool,
 }
 
 impl Places {
     pub(crate) fn new(limit: u32) -> Self {
-        Self { limit, abandoned: VecDeque::new(), is_wanted: false }
+        let (abandoned, overdue) = Default::default();
+        Self { limit, abandoned, overdue, trial: None, next_trial_at: None, is_wanted: false }
     }
 
-    /// Returns whether a member with this many `pending` requests may get another.
+    /// Returns whether a member with this many `pending` requests is known to have room for another.
     pub(crate) fn has_free(&self, pending: u32) -> bool {
-        pending + self.abandoned() < self.limit
+        pending + self.given_up() < self.limit
     }
 
-    pub(crate) fn abandoned(&self) -> u32 {
-        self.abandoned.len() as u32
+    /// Returns whether such a member may get a request, if only as a trial.
+    pub(crate) fn takes_request(&self, pending: u32) -> bool {
+        let usable = if self.next_trial_at.is_none() { self.overdue.len() as u32 } else { 0 };
+        pending + self.given_up() - usable < self.limit
+    }
+
+    /// Returns how many requests are abandoned or overdue.
+    pub(crate) fn given_up(&self) -> u32 {
+        (self.abandoned.len() + self.overdue.len()) as u32
+    }
+
+    /// Notes that a request has taken an overdue place.
+    pub(crate) fn begin_trial(&mut self, correlation: u64, now: ClockTime) {
+        (self.trial, self.next_trial_at) = (Some(correlation), Some(now.plus(ABANDONED_TIME_MAX)));
+    }
+
+    /// Notes that a request has reached the member's handler, or was withdrawn unsent and so has tried nothing.
+    pub(crate) fn end_trial(&mut self, correlation: u64, was_handled: bool) {
+        if self.trial.take_if(|trial| *trial == correlation).is_some() {
+            self.next_trial_at = None;
+            self.overdue.retain(|_| !was_handled);
+        }
     }
 
     /// Lets a request that the caller has given up `now` keep its place.
@@ -42,22 +72,26 @@ impl Places {
         self.abandoned.push_back((correlation, now.plus(ABANDONED_TIME_MAX)));
     }
 
-    /// Frees the place of an abandoned request at its late answer. Returns false if no such request has one.
+    /// Frees the place of an abandoned or overdue request at its late answer. Returns false if no such request has one.
     pub(crate) fn answer(&mut self, correlation: u64) -> bool {
-        let at = self.abandoned.iter().position(|(each, _)| *each == correlation);
-        at.and_then(|at| self.abandoned.remove(at)).is_some()
+        let before = self.given_up();
+        self.abandoned.retain(|(each, _)| *each != correlation);
+        self.overdue.retain(|each| *each != correlation);
+        self.given_up() < before
     }
 
-    /// Frees the places whose time is over. Returns whether there were any.
+    /// Lets the time pass. Returns whether that may allow a trial.
     pub(crate) fn expire(&mut self, now: ClockTime) -> bool {
         let expired = self.abandoned.partition_point(|(_, until)| *until <= now);
-        self.abandoned.drain(..expired);
-        expired > 0
+        self.overdue.extend(self.abandoned.drain(..expired).map(|(correlation, _)| correlation));
+        self.overdue.drain(..self.overdue.len().saturating_sub(self.limit as usize));
+        self.next_trial_at.take_if(|at| *at <= now);
+        self.next_trial_at.is_none() && !self.overdue.is_empty()
     }
 
-    /// Returns when [`Self::expire`] frees the next place.
+    /// Returns when [`Self::expire`] has work.
     pub(crate) fn expires_at(&self) -> Option<ClockTime> {
-        self.abandoned.front().map(|(_, until)| *until)
+        self.abandoned.front().map(|(_, until)| *until).into_iter().chain(self.next_trial_at).min()
     }
 }
 
@@ -79,14 +113,42 @@ mod tests {
         assert_eq!([1, 2].map(|pending| places.has_free(pending)), [true, false]);
     }
 
-    #[test]
-    fn each_place_returns_15_s_after_its_request_was_given_up() {
-        let mut places = Places::new(3);
-        for (correlation, seconds) in [(1, 0), (2, 4), (3, 4)] {
-            places.abandon(correlation, at(seconds));
-        }
+    /// Returns the places of a member whose only one is overdue.
+    fn overdue() -> Places {
+        let mut places = Places::new(1);
+        places.abandon(1, at(0));
         assert_eq!((places.expires_at(), places.expire(at(14))), (Some(at(15)), false));
-        assert_eq!((places.expire(at(15)), places.abandoned(), places.expires_at()), (true, 2, Some(at(19))));
-        assert_eq!((places.expire(at(19)), places.abandoned(), places.expires_at()), (true, 0, None));
+        assert!(!places.takes_request(0) && places.expire(at(15)));
+        places
+    }
+
+    #[test]
+    fn an_overdue_place_takes_one_trial_in_15_s() {
+        let mut places = overdue();
+        assert!(places.takes_request(0) && !places.has_free(0));
+        places.begin_trial(2, at(20));
+        assert_eq!((places.takes_request(0), places.expires_at()), (false, Some(at(35))));
+        assert!(places.expire(at(35)) && places.takes_request(0) && !places.has_free(0));
+    }
+
+    #[test]
+    fn it_is_free_after_its_own_answer_or_a_trial_that_was_handled() {
+        let (mut answered, mut tried) = (overdue(), overdue());
+        assert!(answered.answer(1) && answered.has_free(0));
+        tried.begin_trial(2, at(20));
+        tried.end_trial(3, true);
+        assert!(!tried.has_free(0));
+        tried.end_trial(2, true);
+        assert_eq!((tried.has_free(0), tried.expires_at()), (true, None));
+    }
+
+    #[test]
+    fn unanswered_trials_take_no_more_places_than_the_limit() {
+        let mut places = overdue();
+        for trial in 2..10 {
+            places.begin_trial(trial, at(100 * trial));
+            places.abandon(trial, at(100 * trial + 1));
+            assert!(places.expire(at(100 * trial + 16)) && places.given_up() == 1);
+        }
     }
 }

@@ -16,6 +16,7 @@
 
 use super::serve::Serving;
 use super::socket::{SocketAccount, Stop};
+use super::stall::Recovery;
 use super::{AccountKey, HoldLimits, Rotation, SocketKey};
 use crate::clock::{ClockTime, RealTime};
 
@@ -26,6 +27,9 @@ const QUOTA_BASE: u32 = 256;
 /// What each peer with credit adds to its socket's quota, because a shared socket has the input of all its peers. The
 /// trade-off is that of [`QUOTA_BASE`].
 const QUOTA_PER_PEER: u32 = 4;
+/// By how much the quota grows after a [stall](super::stall). With less, the cancellations behind a large window would stay unread. With
+/// more, a flood of control records would delay its socket's requests for longer, once for each stall.
+const RECOVERY_FACTOR: u32 = 32;
 /// After a mass disconnect, a pass may skip thousands of sockets. With more of them between two clock readings, it would overshoot
 /// its time by more. With fewer, the readings would take longer than the skipping.
 const SKIPS_PER_CLOCK_READING: u32 = 128;
@@ -60,7 +64,8 @@ impl SocketAccount {
     /// Returns whether the socket must give way to the others. No quota applies while a watermark bounds the input,
     /// because a deadline waits for that input and the peer cannot extend it.
     fn has_used_read_ahead_quota(&self) -> bool {
-        self.ahead_clock_readings >= QUOTA_BASE + QUOTA_PER_PEER * self.credited
+        let factor = if self.recovery == Recovery::Reading { RECOVERY_FACTOR } else { 1 };
+        self.ahead_clock_readings >= factor * (QUOTA_BASE + QUOTA_PER_PEER * self.credited)
             && !self.watermarks.bounds_reading()
     }
 }
@@ -168,6 +173,9 @@ impl<R> Rotation<R> {
     fn leave_ahead(&mut self, pass: &Pass) {
         let Some(Serving { socket: index, is_ahead: true, .. }) = self.serving.take() else { return };
         if self.unread.head() != Some(index) {
+            if !self.sockets[index].unread.is_in() {
+                self.sockets[index].note_backlog_read();
+            }
             return;
         }
         // With time left, the socket has stopped for a reason of its own, such as a full hold.
@@ -201,6 +209,7 @@ impl<R> Rotation<R> {
     /// Moves the head to the tail, although it still has input. Its wait restarts, or a socket that cannot be emptied
     /// would make every turn overrun its budget.
     fn requeue_unread(&mut self, index: u32) {
+        self.sockets[index].note_backlog_read();
         self.sockets[index].begin_read_ahead_wait(self.polled_at);
         self.unread.start_after(&mut self.sockets, index);
     }

@@ -52,6 +52,7 @@ mod report;
 mod ring;
 mod serve;
 mod socket;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod watermark;
@@ -69,8 +70,6 @@ pub(crate) use self::{
 };
 #[cfg(test)]
 pub(crate) use self::{meter::STRIDE_MAX, peer::Cap, serve::Loan, socket::Stop};
-
-use std::time::Duration;
 
 use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
@@ -145,10 +144,8 @@ pub(crate) struct Rotation<R> {
     pass_number: u64,
     /// When the latest poll began. A socket that joins the read-ahead queue counts as waiting since then.
     polled_at: ClockTime,
-    /// When the first rotation since the last poll began.
-    began_at: Option<RealTime>,
-    /// By how much slow handlers had made receiving overrun its time before the last poll. Input may have arrived unseen in that time.
-    overrun_nanos: u64,
+    /// How often the host has stalled, modulo 2^32. See [`stall`].
+    stalls: u32,
     /// Whether the poll has more sockets to report. Until it has done so, no socket is known to be empty.
     is_poll_incomplete: bool,
 }
@@ -172,8 +169,7 @@ impl<R> Rotation<R> {
             unread: Ring::EMPTY,
             pass_number: 0,
             polled_at: ClockTime::START,
-            began_at: None,
-            overrun_nanos: 0,
+            stalls: 0,
             is_poll_incomplete: false,
         }
     }
@@ -287,20 +283,8 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
-            let unseen_since = self.polled_at.minus_nanos(self.overrun_nanos);
-            self.update_socket(socket.index(), |socket| {
-                socket.readable = true;
-                socket.input_since.get_or_insert(unseen_since);
-            });
+            self.update_socket(socket.index(), |socket| socket.readable = true);
         }
-    }
-
-    /// Returns how long a peer's input has waited for the read that begins in the turn at `now`.
-    #[inline]
-    pub(crate) fn take_wait(&mut self, key: AccountKey, now: ClockTime) -> Duration {
-        let Some(socket) = self.peer(key).map(|peer| peer.socket) else { return Duration::ZERO };
-        let since = self.sockets[socket].input_since.as_mut();
-        since.map_or(Duration::ZERO, |since| now.since(std::mem::replace(since, now)))
     }
 
     /// Notes the start of a poll. Call this before [`note_readable`](Self::note_readable). A poll that continues an
@@ -309,8 +293,6 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
         if !self.is_poll_incomplete {
             self.polled_at = now;
-            let lasted = self.began_at.take().map_or(0, |at| self.meter.now().nanos_since(at));
-            self.overrun_nanos = lasted.saturating_sub(self.turn_nanos);
         }
     }
 

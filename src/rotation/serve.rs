@@ -221,7 +221,6 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         self.number += 1;
         self.meter.begin(now);
-        self.began_at.get_or_insert(now);
         self.end_at(end);
         self.serving = None;
         self.needs_clock = None;
@@ -391,7 +390,6 @@ impl<R> Rotation<R> {
                 has_watermarks = socket.watermarks.reach();
                 // At a watermark the socket only seems empty, so it must be read again.
                 socket.readable = has_watermarks;
-                socket.input_since = socket.input_since.filter(|_| has_watermarks);
             });
         }
         has_watermarks

@@ -9,6 +9,7 @@
 use super::peer::Cap;
 use super::ready::Class;
 use super::ring::{Linked, NONE, Neighbours, Ring};
+use super::stall::Recovery;
 use super::watermark::Watermarks;
 use super::{HoldLimits, Load};
 use crate::clock::ClockTime;
@@ -67,8 +68,6 @@ pub(super) struct SocketAccount {
     pub(super) kind: Kind,
     /// The socket may have unread input.
     pub(super) readable: bool,
-    /// The poll that has found its unread input, less the overrun before it, or the last [read](super::Rotation::take_wait) that has left some.
-    pub(super) input_since: Option<ClockTime>,
     /// Its links in the ready set, in the ring of its `class`.
     pub(super) neighbours: Neighbours,
     pub(super) class: Class,
@@ -109,6 +108,9 @@ pub(super) struct SocketAccount {
     /// The peer whose record was read last.
     pub(super) last_sender: u32,
     pub(super) watermarks: Watermarks,
+    /// How many stalls of the host it has recovered from, and how far it is with a later one.
+    pub(super) stalls: u32,
+    pub(super) recovery: Recovery,
 }
 
 impl SocketAccount {
@@ -117,7 +119,6 @@ impl SocketAccount {
             owner,
             kind,
             readable: false,
-            input_since: None,
             neighbours: Neighbours::OUT,
             class: Class::Work,
             unread: Neighbours::OUT,
@@ -139,6 +140,8 @@ impl SocketAccount {
             full_holds: 0,
             last_sender: NONE,
             watermarks: Watermarks::NONE,
+            stalls: 0,
+            recovery: Recovery::NotBegun,
         }
     }
 

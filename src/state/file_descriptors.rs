@@ -9,7 +9,7 @@ use crate::clock::ClockTime;
 /// The shortest time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many descriptors must be free again before an exhaustion ends. A new socket and its context take about
-/// this number of descriptors.
+/// this number of descriptors, and it exceeds the reserve that listeners leave.
 const FREE_AGAIN: usize = 20;
 /// How many checks in a row must find [`FREE_AGAIN`] free descriptors before an exhaustion ends. If one check
 /// were enough, the host would get many events while descriptors come and go.

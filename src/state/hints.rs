@@ -15,6 +15,7 @@ pub(crate) struct RegistrationHints {
     pub(crate) overload_score: u64,
     /// When `overload_score` last rose from zero.
     pub(crate) late_since: ClockTime,
+    pub(crate) strangers: StrangerLines,
 }
 
 #[derive(Debug, Default)]
@@ -26,4 +27,12 @@ pub(crate) struct LoopHints {
     pub(crate) time_away: Duration,
     /// True if a binding runs the loop, so that its user cannot choose how to turn.
     pub(crate) is_run_by_binding: bool,
+}
+
+/// When a listener may next log each kind of a stranger's misconduct (`protocol/strangers.rs`).
+#[derive(Debug, Default)]
+pub(crate) struct StrangerLines {
+    pub(crate) garbage_at: ClockTime,
+    pub(crate) stall_at: ClockTime,
+    pub(crate) tls_at: ClockTime,
 }

@@ -75,6 +75,8 @@ pub(crate) enum Handlers {
 pub(crate) struct HandlerCall {
     /// The connection whose one-way message is in the handler. No grant confirms that message yet.
     pub(crate) message_from: Option<ConnectionIx>,
+    /// The connection of the last reply or decline that the handler has got.
+    pub(crate) last_answer_from: Option<ConnectionIx>,
     /// The payload of a panic in this turn. The mutex is never locked: it keeps the engine's auto traits, such as `UnwindSafe`.
     pub(crate) panic: Option<Mutex<Box<dyn Any + Send>>>,
     /// The message whose handler has panicked, until the next turn.

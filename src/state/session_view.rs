@@ -174,6 +174,8 @@ pub enum SessionEnd {
     Idle,
     /// This host no longer trusts the other end's certificate.
     Untrusted,
+    /// File descriptors have run out, its address holds over half of all sessions, and a client of another address takes its place.
+    Displaced,
 }
 
 impl SessionEnd {
@@ -190,6 +192,7 @@ impl SessionEnd {
         Self::NotLoggedIn => "notLoggedIn",
         Self::Idle => "idle",
         Self::Untrusted => "untrusted",
+        Self::Displaced => "displaced",
     }
 }
 
@@ -208,6 +211,7 @@ impl fmt::Display for SessionEnd {
             Self::NotLoggedIn => "it did not log in",
             Self::Idle => "it was not used",
             Self::Untrusted => "this host no longer trusts its certificate",
+            Self::Displaced => "its address holds too many of the file descriptors",
         })
     }
 }

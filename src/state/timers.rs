@@ -4,7 +4,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-use std::time::Duration;
 
 use super::ids::{ConnectionIx, IntentIx};
 use super::peer::ConnectionId;
@@ -54,14 +53,6 @@ impl Timers {
     /// Starts the time limit of a handshake.
     pub(crate) fn handshake(&mut self, moment: &Moment, connection: ConnectionIx) {
         self.handshakes.set(connection.number(), moment.watched.plus(HANDSHAKE_TIMEOUT));
-    }
-
-    /// Postpones the time-out of a handshake. It never has more time left than at its start.
-    pub(crate) fn excuse_handshake(&mut self, moment: &Moment, connection: ConnectionIx, time: Duration) {
-        if let Some(until) = self.handshakes.get(connection.number()) {
-            self.handshakes
-                .set(connection.number(), until.plus(time).min(moment.watched.plus(HANDSHAKE_TIMEOUT)));
-        }
     }
 
     /// Removes and returns the next intent whose attempt is due.

@@ -33,6 +33,7 @@ absent!(Tls {
     fn expiry() -> Option<u64>;
     fn review(impl FnMut(Warning)) -> Option<Duration>;
     fn lacks_authorities(bool) -> bool;
+    fn needs_secret() -> bool;
     fn unusable_authorities(bool) -> Option<&'static str>;
     fn allows_rid(Option<&PeerCertificate>, &[u8]) -> bool;
     fn trusts(&PeerCertificate) -> bool;

@@ -69,6 +69,7 @@ struct Settings {
     name: Option<Expected>,
     allows_anonymous: bool,
     requires_rid: bool,
+    must_authenticate: bool,
 }
 
 #[derive(Default)]
@@ -153,6 +154,12 @@ impl Tls {
         self.with(|settings| settings.allows_anonymous = true)
     }
 
+    /// Lets the C interface refuse a listener of ZeroMQ that would authenticate nobody. There, an empty file looks like no authorities.
+    #[doc(hidden)]
+    pub fn must_authenticate(self) -> Self {
+        self.with(|settings| settings.must_authenticate = true)
+    }
+
     /// Requires that the RID of each peer is one of the [names](PeerCertificate::names) of its certificate, byte for
     /// byte, whichever side dials. Any other peer is refused as `IdentityMismatch`.
     ///
@@ -189,6 +196,11 @@ impl Tls {
     /// Returns whether this end needs authorities and has none.
     pub(crate) fn lacks_authorities(&self, dials: bool) -> bool {
         (dials || self.0.settings.requires_rid) && self.0.settings.authorities.is_none()
+    }
+
+    /// Returns whether a listener with these settings [needs](Self::must_authenticate) a secret.
+    pub(crate) fn needs_secret(&self) -> bool {
+        self.0.settings.must_authenticate && self.0.settings.authorities.is_none()
     }
 
     /// Names the unsupported kind of key for which this end could never have a peer.

@@ -12,7 +12,7 @@
 use super::batch::{channel_name, serve_fast_path};
 use super::budget::TurnBudget;
 use super::events::{AnyHost, ToHost};
-use crate::clock::{READ_FIRST_GAP, RealTime, nanos};
+use crate::clock::{READ_FIRST_GAP, RealTime, STALL_GAP, nanos};
 use crate::host::{Completion, Event, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
 use crate::protocol::closing::scan;
@@ -70,6 +70,10 @@ pub(super) fn run(
     let mut host = ToHost::new(core, host);
     if follows_long_gap(core, budget.begun) {
         read_ahead_first(core, now, end);
+    }
+    // The turn's own gap misses a stop of the process since its start, and any stall if the host supplies the time.
+    if core.rotation.now() >= core.sending.polled_at.plus(STALL_GAP) {
+        core.rotation.note_stall();
     }
     loop {
         let ended = rotate(core, &running, &mut host);
@@ -191,6 +195,9 @@ pub(super) fn own_calls(
 #[inline]
 fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
     let index = SocketIx::of_number(service.owner);
+    if core.rotation.follows_stall(service) && awaits_backlog(core, service, index) {
+        return;
+    }
     let mut records = core.receiving.records.take().unwrap_or_default();
     let publisher = core.table.socket(index).and_then(|socket| Some((socket.id, socket.publisher()?)));
     if let Some((id, connection)) = publisher {
@@ -203,6 +210,20 @@ fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
         intake::read(core, index, &mut records, host);
     }
     core.receiving.records = Some(records);
+}
+
+/// Returns whether a socket must first be read ahead, because its requests may have expired during a stall.
+#[cold]
+fn awaits_backlog(core: &mut Core, service: &ServedSocket, index: SocketIx) -> bool {
+    let has_requests = core.table.socket(index).is_some_and(|socket| {
+        let is_client = |connection| {
+            let topology = core.table.get(connection).map(|it| core.topologies.get(it.topology));
+            topology.is_some_and(|it| !it.is_mesh())
+        };
+        socket.traffic == Traffic::Application
+            && !matches!(socket.attached, Attached::Dialled { connection } if is_client(connection))
+    });
+    core.rotation.awaits_backlog(service, has_requests)
 }
 
 /// Handles the first held entry of a peer, unless the entry must wait for an event or for room for a reply.
@@ -315,6 +336,7 @@ fn deliver(
                 Outcome::Reply => Completion::Reply(received.parts),
                 Outcome::Failed(kind) => Completion::Declined(kind),
             };
+            core.handler.last_answer_from = Some(index);
             return host.pass(core, Event::Completed { request, outcome });
         }
         ForHost::Message(channel) => (channel, None),

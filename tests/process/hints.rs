@@ -250,3 +250,19 @@ fn a_subscriber_whose_publisher_greets_the_beacon_s_filter_is_told_once_of_the_b
     }
     assert_hint(Some("greets each subscription"));
 }
+
+#[test]
+fn a_page_that_is_refused_for_its_origin_gets_one_hint() {
+    read(LevelFilter::Warn);
+    let mut node = Node::new();
+    let listener = wakeful::SessionListener::new(channel(), "ws://127.0.0.1:0".parse().unwrap());
+    let at = node.engine.listen_sessions(listener).unwrap();
+    for _ in 0..3 {
+        let mut page = std::net::TcpStream::connect(&at.as_str()["ws://".len()..]).unwrap();
+        let request = "GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nOrigin: https://game.example\r\n\
+                       Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+        std::io::Write::write_all(&mut page, request.as_bytes()).unwrap();
+        settle(&mut [&mut node]);
+    }
+    assert_hint(Some("`allow_origin`"));
+}

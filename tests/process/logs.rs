@@ -73,7 +73,7 @@ pub fn read(level: LevelFilter) {
 }
 
 /// Takes the lines that were logged since the last call.
-fn lines() -> Vec<Line> {
+pub fn lines() -> Vec<Line> {
     LINES.take()
 }
 

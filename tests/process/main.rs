@@ -23,6 +23,8 @@ mod memory;
 mod metrics_example;
 mod no_buffers;
 mod node;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod out_of_memory;
 mod resend_example;
 mod scarcity;
 mod secret;
@@ -31,5 +33,6 @@ mod shared_memory;
 mod socket_files;
 #[cfg(target_os = "linux")]
 mod starved;
+mod strangers;
 mod tutorial;
 mod wall_clock;

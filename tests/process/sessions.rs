@@ -6,16 +6,20 @@ mod kit;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use log::Level;
 use rustix::process::{Signal, WaitOptions};
-use wakeful::{CloseReason, Failure, OwnedEvent, Packet, SessionDialler, SessionListener};
+use socket2::{Domain, Socket, Type};
+use wakeful::{
+    CloseReason, Failure, OwnedEvent, Packet, SessionDialler, SessionEnd, SessionId, SessionListener,
+    Transport,
+};
 use wakeful_testkit::Config;
-use wakeful_testkit::{Node, channel, example, ms, pass_all, s, seeded, until, wait_until};
+use wakeful_testkit::{Node, channel, example, ms, pass_all, s, seeded, transport, until, wait_until, zmtp};
 
 use crate::child::{self, alone, alone_with};
 use crate::node::call::Call;
@@ -45,6 +49,78 @@ fn without_descriptors_a_listener_rests_and_accepts_later() {
         rig.pass(ms(100));
         rig.opened();
         rig.answers_ping(&waiting);
+    });
+}
+
+/// Connects from an address of loopback, whose last byte is `host`.
+fn connect_from(host: u8, rig: &Rig) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
+    socket.connect(&rig.address.into()).unwrap();
+    kit::prepared(socket.into())
+}
+
+/// Opens a session from each of these hosts, with the last descriptors beyond the host's reserve. Returns files whose
+/// descriptors further clients can have.
+fn fill(rig: &mut Rig, hosts: &[u8]) -> (Vec<(TcpStream, SessionId)>, Vec<File>) {
+    let sessions = hosts.iter().map(|host| (connect_from(*host, rig), rig.opened())).collect();
+    let mut files = take_all_descriptors();
+    files.truncate(files.len() - 16);
+    (sessions, files)
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs all addresses of 127/8")]
+fn when_descriptors_run_out_a_new_address_displaces_the_newest_session_of_one_that_holds_over_half() {
+    alone(|| {
+        child::limit(64);
+        let mut rig = Rig::new();
+        let (sessions, mut files) = fill(&mut rig, &[1, 1, 1, 1, 2, 1]);
+        assert!(rig.outbox().mark_logged_in(sessions[5].1));
+        files.pop();
+        let same = connect_from(1, &rig);
+        rig.ends_with(&same, b"");
+        let mut newcomers = Vec::new();
+        for (host, victim) in [(3, 3), (4, 2)] {
+            files.pop();
+            newcomers.push(connect_from(host, &rig));
+            assert_eq!(rig.closed(), (sessions[victim].1, SessionEnd::Displaced));
+            rig.opened();
+            rig.ends_with(&sessions[victim].0, &closing(2, "too many sessions of this address"));
+        }
+        // The first address now holds only half.
+        files.pop();
+        let _waiting = connect_from(5, &rig);
+        rig.pass(ms(300));
+        rig.is_quiet();
+        assert_eq!(take_all_descriptors().len(), 16);
+    });
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs all addresses of 127/8")]
+fn at_sessions_max_nobody_is_displaced() {
+    alone(|| {
+        child::limit(64);
+        let mut rig = Rig::with(listener().sessions_max(3));
+        let (_sessions, mut files) = fill(&mut rig, &[1, 1, 1]);
+        files.pop();
+        let _waiting = connect_from(2, &rig);
+        rig.pass(ms(300));
+        rig.is_quiet();
+    });
+}
+
+#[test]
+fn a_server_leaves_its_host_a_reserve_of_descriptors() {
+    alone(|| {
+        transport::pin(Transport::Direct);
+        child::limit(128);
+        let (mut server, at) = Node::server("server");
+        let _strangers: Vec<_> = (0..70).map(|_| zmtp::connect(&at)).collect();
+        pass_all(&mut [&mut server], s(1), ms(100));
+        assert_eq!(take_all_descriptors().len(), 16);
+        assert_eq!(server.events(), [OwnedEvent::DescriptorsExhausted]);
     });
 }
 

@@ -26,7 +26,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error backlog frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport publishing steps",
+        "error backlog frame anchor medium socket system platform retries poller parts framed inbound records ipc rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport publishing steps",
     ),
     (
         "src/state",
@@ -34,23 +34,23 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/protocol",
-        "certificates retransmission hints shedding plain transfer lifecycle closing/last_call closing/notices calls deadlines session \
+        "certificates retransmission hints shedding plain strangers transfer lifecycle closing/last_call closing/notices calls deadlines session \
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
     (
         "src/protocol/fanout",
-        "unread broadcast publishing settling feeds standby draining subscribing+undelivered",
+        "arriving broadcast publishing settling feeds standby draining subscribing+undelivered",
     ),
     (
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh unidentified routes",
     ),
     ("src/protocol/closing", "last_call notices confirmed_close half_close teardown scan drain host_state"),
-    ("src/protocol/receiving", "acks records intake ahead"),
+    ("src/protocol/receiving", "acks out_of_memory records intake ahead"),
     (
         "src/protocol/session",
-        "input output closing calls draining frames opening dialling handshake securing accepting scan timers",
+        "input output closing calls draining frames opening dialling displacing handshake securing accepting scan timers",
     ),
     (
         "src/registration",

@@ -283,6 +283,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_CLASSIC = 262144,
     // Subscriber: it may begin without `filters`, and gets no record until `wakeful_add_filter`.
     WAKEFUL_FLAG_FILTERS_LATER = 524288,
+    // Listener with keys and without `allowed`: every key may connect. Not with `WAKEFUL_FLAG_ALLOW_LIST`.
+    WAKEFUL_FLAG_ALLOW_ANY_KEY = 1048576,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -405,12 +407,12 @@ enum wakeful_tls_flag
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // A listener with `authorities` admits peers without a certificate, too.
+    // A listener admits peers without a certificate. A server or publisher that has neither `authorities` nor a secret needs this flag.
     WAKEFUL_TLS_ALLOW_ANONYMOUS = 1,
     // The RID of each peer must be one of the names in its certificate.
     WAKEFUL_TLS_REQUIRE_RID = 2,
-    // Each peer must show a certificate, so missing or empty `authorities` are an error. Set it at every listener that
-    // is not open to all. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
+    // Each peer must show a certificate, so missing or empty `authorities` are an error, even at a listener of
+    // sessions or beside a secret. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
     WAKEFUL_TLS_REQUIRE_CERTIFICATE = 4,
 };
 #ifndef __cplusplus
@@ -579,9 +581,7 @@ typedef struct wakeful_tls {
     // Its key, unless that is in `certificate`.
     struct wakeful_bytes key;
     // An end that dials needs them. A listener that has them demands a certificate of each peer.
-    //
-    // WARNING: A null pointer means none, and a listener then admits everybody. An empty file that was read into a
-    // `std::vector` has a null pointer. `WAKEFUL_TLS_REQUIRE_CERTIFICATE` makes that an error.
+    // A null pointer, as from an empty file in a `std::vector`, means none: see the flags.
     struct wakeful_bytes authorities;
     // The name that each dialled certificate must have, in place of the host name or address of its endpoint.
     wakeful_text server_name;
@@ -617,7 +617,8 @@ typedef struct wakeful_config {
     uint32_t window_bytes_max;
     // By how much all receive windows together may exceed their first 64 KiB. Default 256 MiB; 1 to 1 TiB.
     uint64_t window_budget_bytes;
-    // The longest wait between two attempts to connect. Default 5 s; 100 ms to 60 s.
+    // The longest wait between two attempts to connect. Default 900 ms while nothing answers, and 5 s after
+    // a refusal; 100 ms to 60 s.
     uint64_t retry_wait_max;
     // How long `wakeful_wait` polls before it sleeps. Default none; 1 ns to 100 ms.
     uint64_t spin_time_max;
@@ -821,8 +822,8 @@ typedef struct wakeful_registration {
     // This end's CURVE keys, in Z85. Not for sessions.
     wakeful_text public_key;
     wakeful_text secret_key;
-    // The keys that may connect. WARNING: With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set. Set it for a
-    // list that comes from a file.
+    // The keys that may connect. With none, a listener with keys needs `WAKEFUL_FLAG_ALLOW_LIST` or
+    // `WAKEFUL_FLAG_ALLOW_ANY_KEY`.
     const struct wakeful_remote *allowed;
     size_t allowed_count;
     // Server, client, mesh node: its security identity.
@@ -838,7 +839,7 @@ typedef struct wakeful_registration {
     // Mesh node: a `wakeful_object_role`.
     uint32_t object_role;
     // * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
-    // * Others: the largest record. Default none; from 4 KiB.
+    // * Others: the largest record. Default 256 MiB of header and parts together; from 4 KiB.
     uint32_t message_bytes_max;
     // Publisher or subscriber on libzmq: the length of each queue. The direct transport refuses it, because its queues
     // count bytes. Default 1,000 records; 2 to 1,000,000.
@@ -894,7 +895,7 @@ typedef struct wakeful_registration {
     // Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
     uint64_t subscribers_max;
     // Session listener: the memory for the input of all sessions together, and at least four payloads. A frame that
-    // finds no room waits. Default none; 256 KiB to 1 TiB.
+    // finds no room waits. Default 256 MiB, or 64 payloads if that is more; 256 KiB to 1 TiB.
     uint64_t input_budget_bytes;
     // Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
     wakeful_text subprotocols;
@@ -914,6 +915,9 @@ typedef struct wakeful_registration {
     // Subscriber: the channel of its publishers, if that is meant to differ from `name`, as when one engine reads a feed twice.
     // A publisher of any other channel causes `WAKEFUL_EVENT_FAILED`.
     wakeful_text publisher_channel;
+    // Session listener: the sites whose pages may open a WebSocket, such as `https://game.example`, with commas between them. `*` stands
+    // for all. Without it, only a listener on loopback checks, and refuses the pages of other machines unless they come through a proxy.
+    wakeful_text allow_origins;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.

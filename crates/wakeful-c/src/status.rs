@@ -109,9 +109,10 @@ impl From<SendError> for wakeful_status {
             SendError::RouteNotConnected(NoRoute::NotFound) => WAKEFUL_ERROR_NOT_FOUND,
             SendError::RouteNotConnected(_) => WAKEFUL_ERROR_NOT_CONNECTED,
             SendError::UnknownChannel | SendError::UnknownMesh => WAKEFUL_ERROR_NOT_REGISTERED,
-            SendError::TooLarge { .. } | SendError::TooManyParts { .. } | SendError::RetainLimit => {
-                WAKEFUL_ERROR_TOO_LARGE
-            }
+            SendError::TooLarge { .. }
+            | SendError::TooManyParts { .. }
+            | SendError::RetainLimit
+            | SendError::OutOfMemory => WAKEFUL_ERROR_TOO_LARGE,
             SendError::TooManyRequests => WAKEFUL_ERROR_TOO_MANY_REQUESTS,
             SendError::RequestGone => WAKEFUL_ERROR_GONE,
             SendError::ShuttingDown => WAKEFUL_ERROR_STATE,

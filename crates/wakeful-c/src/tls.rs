@@ -14,12 +14,12 @@ use crate::status::{Result, invalid, wakeful_status};
 #[repr(u32)]
 #[derive(Clone, Copy)]
 pub enum wakeful_tls_flag {
-    /// A listener with `authorities` admits peers without a certificate, too.
+    /// A listener admits peers without a certificate. A server or publisher that has neither `authorities` nor a secret needs this flag.
     WAKEFUL_TLS_ALLOW_ANONYMOUS = 1,
     /// The RID of each peer must be one of the names in its certificate.
     WAKEFUL_TLS_REQUIRE_RID = 2,
-    /// Each peer must show a certificate, so missing or empty `authorities` are an error. Set it at every listener that
-    /// is not open to all. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
+    /// Each peer must show a certificate, so missing or empty `authorities` are an error, even at a listener of
+    /// sessions or beside a secret. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
     WAKEFUL_TLS_REQUIRE_CERTIFICATE = 4,
 }
 use wakeful_tls_flag::{
@@ -42,9 +42,7 @@ pub struct wakeful_tls {
     /// Its key, unless that is in `certificate`.
     pub key: wakeful_bytes,
     /// An end that dials needs them. A listener that has them demands a certificate of each peer.
-    ///
-    /// WARNING: A null pointer means none, and a listener then admits everybody. An empty file that was read into a
-    /// `std::vector` has a null pointer. `WAKEFUL_TLS_REQUIRE_CERTIFICATE` makes that an error.
+    /// A null pointer, as from an empty file in a `std::vector`, means none: see the flags.
     pub authorities: wakeful_bytes,
     /// The name that each dialled certificate must have, in place of the host name or address of its endpoint.
     pub server_name: wakeful_text,
@@ -82,7 +80,7 @@ pub(crate) unsafe fn read_tls(given: *const wakeful_tls) -> Result<Tls> {
     if server_name.is_given() {
         tls = tls.server_name(server_name.read("server_name")?).map_err(refused)?;
     }
-    tls = if has(WAKEFUL_TLS_ALLOW_ANONYMOUS) { tls.allow_anonymous() } else { tls };
+    tls = if has(WAKEFUL_TLS_ALLOW_ANONYMOUS) { tls.allow_anonymous() } else { tls.must_authenticate() };
     Ok(if has(WAKEFUL_TLS_REQUIRE_RID) { tls.require_rid() } else { tls })
 }
 

@@ -117,15 +117,35 @@ TEST(an_empty_file_of_authorities_is_an_error_wherever_certificates_are_required
     FAILS(wakeful_set_engine_tls(engine.get(), &bad), INVALID, "missing or empty");
 }
 
-TEST(a_client_without_a_certificate_gets_in_only_if_the_listener_has_no_authorities) {
+TEST(a_client_without_a_certificate_gets_in_only_if_a_flag_opens_the_listener) {
     auto server = Pair::server(), client = Pair::client();
     auto of_far = settings(far, near), of_near = settings(near, far);
     of_near.certificate = {}, server.tls = &of_far, client.tls = &of_near;
     Pair p(server, client);
     assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsNoCertificate");
     of_far.flags = 0, of_far.authorities = {};
+    FAILS(wakeful_set_tls(p.far.get(), WAKEFUL_SERVER, "orders", &of_far), INVALID, "WAKEFUL_TLS_ALLOW_ANONYMOUS");
+    of_far.flags = WAKEFUL_TLS_ALLOW_ANONYMOUS;
     OK(wakeful_set_tls(p.far.get(), WAKEFUL_SERVER, "orders", &of_far));
     assert(p.next(p.far, WAKEFUL_EVENT_READY).tls_names.empty());
+}
+
+TEST(a_listener_without_authorities_needs_a_secret_unless_it_is_for_sessions) {
+    auto tls = settings(far, near);
+    tls.flags = 0, tls.authorities = {};
+    auto config = defaults();
+    config.tls = &tls;
+    Engine engine(config);
+    auto server = Pair::server(), publisher = registration(WAKEFUL_PUBLISHER, "ticks", {});
+    for (auto* end : {&server, &publisher}) {
+        end->bind = any_port;
+        FAILS(wakeful_register(engine.get(), end, nullptr, nullptr), INVALID, "admits everybody");
+        end->secret = "open sesame";
+        engine.add(*end);
+    }
+    auto listener = registration(WAKEFUL_SESSION_LISTENER, "players", {});
+    listener.bind = "wss://127.0.0.1:0", listener.tls = &tls;
+    engine.add(listener);
 }
 
 }  // namespace under_tls

@@ -335,6 +335,7 @@ TEST(a_listener_behind_a_load_balancer_knows_its_client_and_closes_its_port_in_a
     Pair p;
     auto listener = web_listener();
     listener.flags = WAKEFUL_FLAG_PROXY_PROTOCOL | WAKEFUL_FLAG_TCP_HEALTH_CHECKS;
+    listener.allow_origins = "null, https://game.example";
     listener.subprotocols = "game, binary", listener.input_budget_bytes = 1 << 20;
     const Bound bound = p.far.add(listener);
     const Socket browser(bound,

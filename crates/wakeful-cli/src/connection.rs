@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use wakeful::{Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
+use crate::end::End;
 use crate::logger::{CERTIFICATES, HINTS, Logger};
 use crate::size;
 use crate::tls::{BadFiles, TlsFlags};
@@ -23,6 +24,9 @@ pub struct ConnectionFlags {
     /// How bytes move. The wire is the same, so each end chooses for itself [default: direct; libzmq with --keys]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
+    /// The largest record to accept or publish, or 0 for no limit [default: 256M]. For sessions, the largest payload [default: 64K].
+    #[arg(long, value_name = "BYTES", value_parser = |text: &str| size::within(text, 0..=u32::MAX.into()).map(|bytes| bytes as u32))]
+    pub message_bytes: Option<u32>,
     /// Dial from this address of the machine. Needs the direct transport.
     #[arg(long, value_name = "IP", conflicts_with = "keys")]
     source_address: Option<IpAddr>,
@@ -47,6 +51,11 @@ enum Choice {
 }
 
 impl ConnectionFlags {
+    /// Gives a registration the credentials and the limit on records.
+    pub fn configure<T: End>(&self, end: T) -> T {
+        self.message_bytes.into_iter().fold(self.credentials.protect(end), T::message_bytes_max)
+    }
+
     pub fn builder(&self) -> Result<EngineBuilder, BadFiles> {
         // A node has installed its own logger by now.
         Logger::Warnings(&[CERTIFICATES, HINTS]).install();

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use wakeful::{AllowedKey, KeyPair, PublicKey, Secret};
 
+use crate::end::End;
 use crate::input::{self, Fault};
 use crate::output::{self, say};
 
@@ -49,11 +50,11 @@ impl Credentials {
         self.keys.as_ref().map(|keys| keys.public)
     }
 
-    /// Gives the keys or the secret to a registration, by its two methods.
-    pub fn protect<T>(&self, end: T, keys: fn(T, KeyPair) -> T, secret: fn(T, Secret) -> T) -> T {
+    /// Gives the keys or the secret to a registration.
+    pub fn protect<T: End>(&self, end: T) -> T {
         match (&self.keys, &self.secret_file) {
-            (Some(own), _) => keys(end, own.clone()),
-            (_, Some(own)) => secret(end, own.content.clone()),
+            (Some(own), _) => end.keys(own.clone()),
+            (_, Some(own)) => end.secret(own.content.clone()),
             _ => end,
         }
     }

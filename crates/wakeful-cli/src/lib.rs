@@ -6,6 +6,7 @@ mod bridge;
 mod call;
 mod connection;
 mod credentials;
+mod end;
 mod errors;
 mod help;
 mod identity;
@@ -150,7 +151,7 @@ pub fn main() -> ExitCode {
         Some(RegisterError::TlsCertificateMissing) => say!("error: {error}: give --tls-cert and --tls-key"),
         Some(RegisterError::TlsAuthoritiesMissing) => say!("error: {error}: give --tls-ca"),
         Some(error) => say!("error: {}", logger::with_flags(error)),
-        None => say!("error: {error}"),
+        None => say!("error: {}", logger::with_flags(&error)),
     }
     match error.downcast_ref() {
         None if error.is::<tls::BadFiles>() => ExitCode::from(2),

@@ -14,6 +14,8 @@ pub const PLAIN_PEERS: &str = "wakeful::plain";
 const ADVICE: &[(&str, &str)] = &[
     ("`queue_bytes_max`", "--queue-bytes"),
     ("`queue_records_max`", "--queue-records"),
+    ("`message_bytes_max`", "--message-bytes"),
+    ("`allow_origin`", "--allow-origin"),
     ("`numbered`", "--numbered"),
     ("`classic`", "--classic"),
     ("`publisher_channel`", "--publisher-channel"),

@@ -96,6 +96,7 @@ pub(crate) fn send(error: w::SendError) -> PyErr {
     match error {
         w::SendError::WouldBlock | w::SendError::TooManyRequests => WouldBlockError::new_err(text),
         w::SendError::RouteNotConnected(_) => NoRouteError::new_err(text),
+        w::SendError::OutOfMemory => pyo3::exceptions::PyMemoryError::new_err(text),
         w::SendError::TooLarge { .. } | w::SendError::TooManyParts { .. } => TooLargeError::new_err(text),
         w::SendError::ShuttingDown => ShuttingDownError::new_err(text),
         _ => SendError::new_err(text),

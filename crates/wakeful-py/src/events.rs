@@ -18,14 +18,14 @@ pub(crate) struct Copied {
 
 impl Copied {
     #[inline]
-    pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
+    pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]> + Clone) -> Self {
         let mut copied = Self::default();
+        // `reserve` would round up to a power of two.
+        let bytes = parts.clone().into_iter().map(<[u8]>::len).sum();
+        if bytes > copied.bytes.capacity() {
+            copied.bytes.grow(bytes);
+        }
         for part in parts {
-            // `SmallVec` would double its capacity before it rounds up, and so take 256 bytes for a record of 97.
-            let length = copied.bytes.len() + part.len();
-            if length > copied.bytes.capacity() {
-                copied.bytes.grow(length.next_power_of_two());
-            }
             copied.bytes.extend_from_slice_copy(part);
             copied.lengths.push(part.len() as u32);
         }

@@ -140,6 +140,9 @@ pub(crate) fn listener(channel: &str, bind: &str, options: Options<'_>) -> PyRes
     for name in options.take::<Vec<String>>("subprotocols")?.unwrap_or_default() {
         end = end.subprotocol(&name);
     }
+    for origin in options.take::<Vec<String>>("allow_origins")?.unwrap_or_default() {
+        end = end.allow_origin(&origin);
+    }
     options.finish().map(|()| end)
 }
 

@@ -423,6 +423,7 @@ fn is_session_message(event: &OwnedEvent) -> bool {
 
 impl Host for Dispatcher {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        let Some(event) = outbox.check_copies(event, 1) else { return };
         match event {
             Event::Request { peer, channel, parts, token, .. } => {
                 self.news.records += 1;

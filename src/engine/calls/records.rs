@@ -195,7 +195,7 @@ calls!(
     /// Returns whether the token was still valid.
     ///
     /// If the caller has already given up, the engine declines the request, which returns its place under
-    /// [`requests_per_member_max`](crate::Client::requests_per_member_max). Otherwise that place stays taken for 15 s beyond the
+    /// [`requests_per_member_max`](crate::Client::requests_per_member_max). Otherwise that place stays taken for at least 15 s beyond the
     /// time-out, so in a pool prefer [`decline`](Self::decline).
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
         let outbox = &mut self.lend();

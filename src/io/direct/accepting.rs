@@ -18,7 +18,9 @@ use super::securing::TLS_WRITE_BYTES_MAX;
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::clock::WATCH_STEP;
 use crate::collections::slots::Key;
+use crate::io::acceptor::DESCRIPTORS_RESERVED;
 use crate::io::pending::PendingConnection;
+use crate::io::platform::has_descriptors;
 use crate::io::shared::Shared;
 use crate::io::socket::HANDSHAKE_TIMEOUT;
 use crate::io::socket::{Handshake as Failure, KEEP_ALIVE, SocketEvent};
@@ -34,10 +36,10 @@ const PENDING_FRAME_BYTES_MAX: u32 = 2 * HEAD_BYTES_MAX as u32;
 impl Direct {
     /// Accepts one connection at a listening socket of the listener `key`, and returns the index of the new link.
     pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key, acceptor: Key) -> Option<u32> {
-        let accepted = shared.acceptors.accept(acceptor, self.moment.now, &shared.network);
-        // A file descriptor was taken, or may have been lacking. The engine should check how many are left.
-        if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
-            self.events.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
+        let has_descriptor = has_descriptors(shared.registry(), 1 + DESCRIPTORS_RESERVED);
+        let accepted = shared.acceptors.accept(acceptor, has_descriptor, self.moment.now, &shared.network);
+        if matches!(accepted, Err(Unaccepted::Exhausted)) {
+            self.events.push_back((id_of_listener(key), SocketEvent::NoDescriptor));
         }
         let (stream, remote) = accepted.ok()?;
         let link = self.add_pending_link(shared, key, acceptor, stream)?;
@@ -142,7 +144,7 @@ impl Direct {
     /// instead.
     pub(in crate::io) fn time_out(&mut self, shared: &mut Shared, key: Key) {
         if self.links.all[key.index()].awaits_dialler {
-            self.end(shared, key.index(), Failure::CutOff);
+            self.end_stalled(shared, key.index());
         } else {
             shared.acceptors.set_deadline(
                 PendingConnection::Link(key),
@@ -150,6 +152,13 @@ impl Direct {
                 self.moment.watched.plus(WATCH_STEP),
             );
         }
+    }
+
+    /// Ends a pending connection whose dialler has stalled.
+    pub(in crate::io) fn end_stalled(&mut self, shared: &mut Shared, index: u32) {
+        let listener = self.links.all.at(index).and_then(|link| link.listener);
+        self.events.extend(listener.map(|key| (id_of_listener(key), SocketEvent::Stalled)));
+        self.end(shared, index, Failure::Stalled);
     }
 
     /// Notes that a pending connection has made progress and now waits for its dialler. This restarts the time after

@@ -453,9 +453,11 @@ fn end_event(link: &Link, failure: Failure) -> SocketEvent {
     match link.stage {
         Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
         Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure_below_zmtp(link).unwrap_or(failure)),
-        // The caller does not know this link, so corrupt shared memory can be reported only as a failed handshake of
+        // The caller does not know this link, so garbage or corrupt shared memory can be reported only as a failed handshake of
         // the listener. A plain close after a complete handshake is no failure.
-        Stage::AwaitingFirstRecord(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
+        Stage::AwaitingFirstRecord(_) if link.is_corrupt() || failure == Failure::Broken => {
+            SocketEvent::HandshakeFailed(Failure::Broken)
+        }
         _ if link.is_corrupt() => SocketEvent::Corrupted,
         _ => SocketEvent::Disconnected,
     }

@@ -491,6 +491,9 @@ impl Libzmq {
             if socket.handshakes.reveals_failure(event) {
                 self.heard.push_back((id, SocketEvent::HandshakeFailed(Handshake::WrongType(None))));
             }
+            if event == SocketEvent::HandshakeFailed(Handshake::Stalled) {
+                self.heard.push_back((id, SocketEvent::Stalled));
+            }
             if socket.kind == zmq::PUB && socket.handshakes.complete() != before {
                 self.heard.push_back((id, SocketEvent::Subscribers(socket.handshakes.complete())));
             }

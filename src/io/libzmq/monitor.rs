@@ -116,6 +116,10 @@ fn translate(kind: u16, value: i32, dialled: bool) -> Option<SocketEvent> {
         AUTH => Some(SocketEvent::HandshakeFailed(Handshake::KeyRefused)),
         PROTOCOL if value == MECHANISM_MISMATCH => Some(SocketEvent::HandshakeFailed(Handshake::Mechanism)),
         PROTOCOL => Some(SocketEvent::HandshakeFailed(Handshake::Broken)),
+        // The value is the thread's last error. A peer that leaves causes another, so here the time is over.
+        NO_DETAIL if !dialled && value == zmq::Error::EAGAIN.to_raw() => {
+            Some(SocketEvent::HandshakeFailed(Handshake::Stalled))
+        }
         NO_DETAIL => Some(SocketEvent::HandshakeFailed(Handshake::CutOff)),
         DISCONNECTED if dialled => Some(SocketEvent::Disconnected),
         DISCONNECTED => Some(SocketEvent::Departed { fd: value }),

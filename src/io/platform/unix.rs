@@ -1,12 +1,13 @@
 //! What Linux and macOS do otherwise than Windows. `windows.rs` has the same items.
 
 use std::io::{self, Read};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 
 use mio::event::Source;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use smallvec::SmallVec;
+
+use crate::io::system;
 
 const IS_LINUX: bool = cfg!(any(target_os = "linux", target_os = "android"));
 
@@ -64,16 +65,13 @@ pub(super) fn peek(stream: &TcpStream, into: &mut [u8]) -> io::Result<usize> {
     stream.peek(into)
 }
 
-/// Returns whether the process can open `count` more file descriptors. Opens and closes that many to find out.
+/// Returns whether the process can open `count` more file descriptors. It leaves them to its other threads meanwhile.
 pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
-    let mut opened: SmallVec<OwnedFd, 32> = SmallVec::new();
-    for _ in 0..count {
-        match registry.as_fd().try_clone_to_owned() {
-            Ok(descriptor) => opened.push(descriptor),
-            Err(_) => return false,
-        }
-    }
-    true
+    /// The system gives out the lowest free number. So unless descriptors are scarce, so many of the highest are all free.
+    const HIGHEST: usize = 32;
+    let next = |least| system::next_free_descriptor(&registry.as_fd(), least);
+    count <= HIGHEST && system::descriptors_max().is_some_and(system::are_free_below::<HIGHEST>)
+        || (0..count).try_fold(0, |least, _| Some(next(least)? + 1)).is_some()
 }
 
 /// Makes the kernel's table of file descriptors take `count` more. In a process with threads, the call that makes it grow
@@ -81,13 +79,7 @@ pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
 ///
 /// The last 128 that the process may have stay free, because its other threads may open files meanwhile.
 pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
-    let end = descriptors_max().unwrap_or(RawFd::MAX) - 128;
+    let end = system::descriptors_max().unwrap_or(RawFd::MAX) - 128;
     let copy = |_| registry.as_fd().try_clone_to_owned().ok().filter(|copy| copy.as_raw_fd() < end);
     drop((0..count).map_while(copy).collect::<Vec<_>>());
-}
-
-/// Returns the process's limit of open files, if Linux shows it. `getrlimit` would need `unsafe`.
-fn descriptors_max() -> Option<RawFd> {
-    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    limits.split_once("Max open files")?.1.split_whitespace().next()?.parse().ok()
 }

@@ -57,7 +57,7 @@ pub(super) fn release_pages(unused: &mut [std::mem::MaybeUninit<u8>]) {
 
 #[cfg(unix)]
 mod unix {
-    use std::os::fd::AsRawFd;
+    use std::os::fd::{AsRawFd, RawFd};
 
     use super::Written;
 
@@ -76,6 +76,34 @@ mod unix {
         // SAFETY: `TIOCOUTQ` writes one `int` through its argument, and does nothing else.
         let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &mut bytes) };
         usize::try_from(bytes).ok().filter(|_| result == 0)
+    }
+
+    /// Returns the process's limit of open files.
+    pub(in crate::io) fn descriptors_max() -> Option<RawFd> {
+        let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+        // SAFETY: The call writes one `rlimit`, and keeps no pointer.
+        let result = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
+        RawFd::try_from(limit.rlim_cur).ok().filter(|_| result == 0)
+    }
+
+    /// Returns whether the `N` file descriptors below `end` are all free.
+    pub(in crate::io) fn are_free_below<const N: usize>(end: RawFd) -> bool {
+        let mut asked: [_; N] = std::array::from_fn(|at| libc::pollfd {
+            fd: end - 1 - at as RawFd,
+            events: libc::POLLIN,
+            revents: 0,
+        });
+        // SAFETY: The call writes only into these `N` entries, keeps no pointer, and changes no file.
+        let result = unsafe { libc::poll(asked.as_mut_ptr(), N as libc::nfds_t, 0) };
+        result >= 0 && asked.iter().all(|entry| entry.revents == libc::POLLNVAL)
+    }
+
+    /// Returns the lowest free file descriptor from `least` on. It is taken only within this call, by a copy of `any`.
+    pub(in crate::io) fn next_free_descriptor(any: &impl AsRawFd, least: RawFd) -> Option<RawFd> {
+        // SAFETY: The call only makes a new descriptor.
+        let copy = unsafe { libc::fcntl(any.as_raw_fd(), libc::F_DUPFD_CLOEXEC, least) };
+        // SAFETY: Nobody else knows that descriptor.
+        (copy >= 0).then(|| unsafe { libc::close(copy) }).map(|_| copy)
     }
 
     const TCP_RTO_MAX_MS: libc::c_int = 44;

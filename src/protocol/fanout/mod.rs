@@ -8,11 +8,12 @@
 //! | `settling` | follows a change of its subscribers |
 //! | `feeds` | finds the state machine of a subscriber's connection, and applies its effects |
 //! | `subscribing` | passes each frame to it |
+//! | `arriving` | keeps a publisher alive while its large record is arriving |
 //! | `standby` | decides between two connections to one publisher, and when a feed has caught up |
 //! | `undelivered` | accounts for the records that an ended connection leaves behind |
 //! | `draining` | begins and reviews the drains of feeds |
-//! | `unread` | excuses a publisher for the time in which its input lay unread |
 
+pub(crate) mod arriving;
 pub(crate) mod broadcast;
 pub(crate) mod draining;
 pub(crate) mod feeds;
@@ -21,4 +22,3 @@ pub(crate) mod settling;
 pub(crate) mod standby;
 pub(crate) mod subscribing;
 pub(crate) mod undelivered;
-pub(crate) mod unread;

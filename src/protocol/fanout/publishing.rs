@@ -15,6 +15,7 @@ use crate::io::{Record, SocketId, Status, Unpublished};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::calls::check_addressable;
+use crate::protocol::calls::check_memory;
 use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{SocketIx, TopologyIx};
@@ -67,6 +68,8 @@ pub(crate) fn publish(
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
+    // The record is staged, and then queued.
+    check_memory(bytes, 2)?;
     let socket = table.socket(*socket).ok_or(error_of(Unpublished::NoSocket))?.id;
     match &mut state.broadcast {
         None => io.publish(socket, record, when_full == WhenFull::Refuse).map_err(error_of)?,

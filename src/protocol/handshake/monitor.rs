@@ -15,12 +15,14 @@ use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::{publishing, settling};
 use crate::protocol::lifecycle;
 use crate::protocol::plain::{self, Symptom};
+use crate::protocol::strangers::{self, Misconduct};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
+use crate::state::topology::Topology;
 use crate::tls::TlsFailure;
 use crate::wire::{RejectReason, SocketKind};
 
@@ -157,6 +159,7 @@ fn failure_of(core: &Core, dialled: &Connection, how: Handshake) -> Failure {
         | Handshake::NotBegun
         | Handshake::KeyRefused
         | Handshake::Full
+        | Handshake::Stalled
         | Handshake::CutOff => Failure::NotZeroMq,
     }
 }
@@ -200,7 +203,8 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
         }
         SocketEvent::Subscribers(count) => settling::note_subscriber_count(core, socket, count),
         SocketEvent::Writable => publishing::note_room(core, socket),
-        SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
+        SocketEvent::NoDescriptor => core.file_descriptors.note_missed(),
+        SocketEvent::Stalled => log_stranger(core, socket, Misconduct::Stall),
         SocketEvent::HandshakeFailed(how) => count_failed_handshake(core, socket, how),
         SocketEvent::Connected
         | SocketEvent::Unreachable
@@ -223,11 +227,18 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
             }
         }
         Handshake::NotBegun => core.stats.counters.failed_handshakes += 1,
-        Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType(_) | Handshake::Broken => {
+        Handshake::Mechanism
+        | Handshake::CutOff
+        | Handshake::Stalled
+        | Handshake::WrongType(_)
+        | Handshake::Broken => {
             if matches!(how, Handshake::WrongType(_) | Handshake::CutOff)
                 && let Some(topology) = core.topologies.index_listening_on(socket)
             {
                 plain::suspect(core, topology, Symptom::WrongType);
+            }
+            if how == Handshake::Broken {
+                log_stranger(core, socket, Misconduct::Garbage("ZeroMQ's protocol"));
             }
             core.stats.counters.failed_handshakes += 1;
             // A peer without any secret fails here, before `authentication` could count it.
@@ -239,6 +250,10 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
         Handshake::Tls(failure) => {
             core.stats.counters.failed_handshakes += 1;
             core.stats.counters.tls_failures += 1;
+            // That is a stall, which has its own line, or a peer that has left.
+            if failure != TlsFailure::CutOff {
+                log_stranger(core, socket, Misconduct::Tls(failure));
+            }
             if let Some(topology) = core.topologies.listening_on_mut(socket) {
                 topology.totals.tls_refused.count(failure);
                 core.logs.detail(
@@ -250,5 +265,16 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
         }
         // `authentication::answer_request` has counted this already.
         Handshake::KeyRefused => {}
+    }
+}
+
+fn log_stranger(core: &mut Core, socket: SocketIx, what: Misconduct) {
+    if let Some(Topology { name, hints, .. }) = core.topologies.listening_on_mut(socket) {
+        strangers::log(
+            (&mut core.logs, core.watch.moment().now),
+            (About::Connection, name),
+            &mut hints.strangers,
+            what,
+        );
     }
 }

@@ -16,9 +16,9 @@ use super::records;
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
+use crate::protocol::fanout::arriving::Visit;
 use crate::protocol::fanout::feeds;
 use crate::protocol::fanout::subscribing;
-use crate::protocol::fanout::unread::LateRead;
 use crate::protocol::{flushing, session};
 use crate::rotation::{AccountKey, Offer, PassScope};
 use crate::state::Core;
@@ -119,7 +119,7 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
         core.rotation.leave_to_shares();
         return;
     }
-    let late = LateRead::begin(core, account, socket);
+    let visit = Visit::begin(core, socket);
     while core.rotation.may_read() {
         match core.io.receive(socket, &mut records.inbound) {
             Reading::Record => hold_published(core, index, account, records),
@@ -127,9 +127,7 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
         }
         intake::step_done(core);
     }
-    if let Some(late) = late {
-        late.end(core, index, socket);
-    }
+    visit.end(core, index, socket);
 }
 
 /// Holds the frame that was just read from a publisher, unless it is known to have nothing for the host.

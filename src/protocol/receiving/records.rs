@@ -15,7 +15,7 @@
 mod opening;
 
 use self::opening::{handle_hello, handle_hello_answer, handle_opening};
-use super::acks;
+use super::{acks, out_of_memory};
 use crate::flow::{Assembly, Control};
 use crate::io::Received;
 use crate::logs::About;
@@ -396,13 +396,13 @@ fn handle_answer<'a>(
     connection.calls.given_up = 0;
     let Some((request, begun)) = core.requests.complete_timed(correlation.get(), owner.number()) else {
         core.stats.counters.late_replies += 1;
-        places::answer_late(core, owner, correlation.get());
+        places::answer(core, owner, correlation.get(), outcome, false);
         return ForHost::Nothing;
     };
     let totals = &mut core.topologies.get_mut(connection.topology).totals;
     totals.count_answered(outcome != Outcome::Reply, now.nanos_since(begun));
     if connection.calls.places.is_some() {
-        places::free(core, owner);
+        places::answer(core, owner, correlation.get(), outcome, true);
     }
     ForHost::Answer(request, outcome)
 }
@@ -415,7 +415,12 @@ fn handle_fragment<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes
         .filter(|each| each.has_credit() && each.may_bring_work())
         .ok_or(Violation)?;
     let is_valid = if let Some(assembly) = &mut connection.assembly {
-        assembly.add(bytes, core.io.pool())
+        let is_valid = assembly.expects(bytes.len());
+        if is_valid && !assembly.add(bytes, core.io.pool()) {
+            out_of_memory::end(core, index);
+            return Ok(ForHost::Nothing);
+        }
+        is_valid
     } else {
         // The first fragment announces the record, which is checked before it takes any memory.
         let (head, parts, size) = batch::read_preamble(bytes).ok_or(Violation)?;

@@ -4,13 +4,14 @@
 //! therefore open only while the listener takes work. Closing a port resets the connections in the kernel's accept
 //! queue, so some of them are accepted first, to be refused with a reason.
 
+use super::displacing::{self, Supply};
 use super::{handshake, opening, securing};
 use crate::collections::slots::Key;
 use crate::io::tcp::Unaccepted;
 use crate::io::{PendingConnection, REST};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
-use crate::state::sessions::{Awaited, Group, READ_BYTES, Role};
+use crate::state::sessions::{Arrival, Awaited, Group, READ_BYTES, Role};
 
 /// The most connections that a listener still accepts before it closes its port. With fewer, more waiting clients get a
 /// reset instead of a reason. With more, a stream of new clients keeps the port open for longer.
@@ -101,9 +102,16 @@ fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
     let group = &mut core.sessions.groups[key.index()];
     let until = moment.watched.plus(group.limits.handshake_time_max);
     let socket = group.port().and_then(|port| port.socket).ok_or(Unaccepted::Empty)?;
-    let (stream, remote) =
-        core.io.tcp().accept(socket, core.sessions.links.next_key().index(), moment.now)?;
-    let link = opening::add(core, key, stream, remote);
+    let supply = displacing::supply(core, key);
+    let number = core.sessions.links.next_key().index();
+    let accepted = core.io.tcp().accept(socket, supply != Supply::Nothing, number, moment.now);
+    if supply == Supply::Reserve {
+        core.file_descriptors.note_missed();
+    }
+    let (stream, remote) = accepted?;
+    core.sessions.accepted += 1;
+    let arrival = if supply == Supply::Reserve { Arrival::Borrowing } else { Arrival::Accepted };
+    let link = opening::add(core, key, stream, remote, arrival(core.sessions.accepted));
     core.io.shared.acceptors.set_deadline(PendingConnection::Session(link), Some(socket), until);
     handshake::begin(core, link);
     Ok(())

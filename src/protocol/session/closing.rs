@@ -183,7 +183,7 @@ fn redial_time(backoff: &mut Backoff, end: SessionEnd, opened_at: ClockTime, now
             backoff.expect_successor(now);
         }
     }
-    backoff.next_attempt(now)
+    backoff.next_attempt(None, now)
 }
 
 /// Ends up to [`REQUESTS_AT_ONCE_MAX`] pending requests of a session that closes.
@@ -212,7 +212,7 @@ fn reason_of(end: SessionEnd, session: &Session) -> Option<CloseReason> {
         SessionEnd::Untrusted => Some(CloseReason::TransportError),
         SessionEnd::Silent => Some(CloseReason::Heartbeat),
         SessionEnd::Protocol | SessionEnd::UnfinishedFrame => Some(CloseReason::ProtocolError),
-        SessionEnd::NotLoggedIn | SessionEnd::Idle => Some(CloseReason::Idle),
+        SessionEnd::NotLoggedIn | SessionEnd::Idle | SessionEnd::Displaced => Some(CloseReason::Idle),
         SessionEnd::Stopped if session.is_dialled => Some(CloseReason::ClientClose),
         SessionEnd::Drained | SessionEnd::Stopped => Some(CloseReason::Drain),
     }

@@ -9,7 +9,7 @@ use crate::rng;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
-use crate::state::sessions::{Awaited, Group, Purpose, Role, Stage};
+use crate::state::sessions::{Arrival, Awaited, Group, Purpose, Role, Stage};
 use crate::wire::session::http;
 
 /// The time limit of one TCP connect. The kernel repeats a SYN at growing intervals, so a longer attempt would be slow
@@ -21,7 +21,7 @@ pub(super) fn dial(core: &mut Core, key: Key) {
     let to = core.sessions.groups[key.index()].address;
     match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
         Ok(Some(stream)) => {
-            let link = opening::add(core, key, stream, to);
+            let link = opening::add(core, key, stream, to, Arrival::Dialled);
             core.sessions.set_link_timer(link, core.watch.moment().now.plus(DIAL_TIME_MAX));
         }
         Ok(None) if core.io.has_descriptors(1) => record_failure(core, key, Failure::Unreachable),
@@ -91,7 +91,7 @@ pub(super) fn record_failure(core: &mut Core, key: Key, failure: Failure) {
     if let Failure::Tls(failure) = failure {
         totals.tls_failed.count(failure);
     }
-    let at = backoff.next_attempt(core.watch.moment().now);
+    let at = backoff.next_attempt(Some(failure), core.watch.moment().now);
     if !std::mem::replace(has_failed, true) {
         let news = SessionNews::Failed(channel.clone(), failure);
         core.emit(HostEvent::Session(news));

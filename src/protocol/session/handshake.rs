@@ -14,17 +14,18 @@
 
 use std::net::SocketAddr;
 
-use super::opening::{self, REFUSAL_WAIT, wait_for};
-use super::{closing, dialling, output};
+use super::opening::{self, REFUSAL_WAIT, refuse_silently, wait_for};
+use super::{closing, dialling, displacing, output};
 use crate::collections::slots::Key;
-use crate::logs::About;
+use crate::logs::{About, anonymous};
+use crate::protocol::strangers::{self, Misconduct};
 use crate::rng;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
-use crate::state::sessions::{Awaited, Claim, InputEnd, Purpose, Role};
+use crate::state::sessions::{Arrival, Awaited, Claim, Group, InputEnd, Purpose, Role};
 use crate::tls::{self, TlsFailure};
-use crate::wire::session::http::{self, Request, Status};
+use crate::wire::session::http::{self, Request, Status, Upgrade};
 use crate::wire::session::proxy;
 use crate::wire::session::websocket::WebSocket;
 
@@ -56,6 +57,14 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
             return refuse_silently(core, key);
         }
     }
+    if let (Arrival::Borrowing(number), Some(_)) = (link.arrival, client) {
+        let is_refused = link.claim == Some(Claim::Closing) || group.refusal(core.host.state).is_some();
+        if is_refused || !displacing::repay(core, key) {
+            return refuse_silently(core, key);
+        }
+        core.sessions.links[key.index()].arrival = Arrival::Accepted(number);
+    }
+    let group = &core.sessions.groups[core.sessions.links[key.index()].group.index()];
     let purpose = if client.is_some() { Purpose::Session } else { Purpose::HealthCheck };
     if group.tls.is_some() {
         wait_for(core, key, Awaited::Tls { purpose });
@@ -101,13 +110,6 @@ fn admit(core: &mut Core, key: Key) {
     }
 }
 
-/// Counts a connection as refused, and closes it without an answer.
-pub(crate) fn refuse_silently(core: &mut Core, key: Key) {
-    let group = core.sessions.links[key.index()].group;
-    core.sessions.groups[group.index()].totals.failed += 1;
-    closing::remove(core, key);
-}
-
 /// Closes a link whose TLS handshake has failed. A listener counts `failure`, and a dialler reports `dial_failure`.
 pub(super) fn fail_tls(core: &mut Core, key: Key, failure: TlsFailure, dial_failure: Failure) {
     let group = core.sessions.links[key.index()].group;
@@ -119,13 +121,35 @@ pub(super) fn fail_tls(core: &mut Core, key: Key, failure: TlsFailure, dial_fail
     }
 }
 
-fn count_tls_failure(core: &mut Core, group: Key, failure: TlsFailure) {
+fn count_tls_failure(core: &mut Core, key: Key, failure: TlsFailure) {
     let now = core.watch.moment().now;
-    let group = &mut core.sessions.groups[group.index()];
+    let group = &mut core.sessions.groups[key.index()];
     group.totals.tls_failed.count(failure);
     core.stats.counters.tls_failures += 1;
     let channel = &group.channel;
     core.logs.detail(now, About::Session, format_args!("sessions {channel}: a connection fails: {failure}"));
+    // That is a stall, which has its own line, or a peer that has left.
+    if failure != TlsFailure::CutOff {
+        log_stranger(core, key, Misconduct::Tls(failure));
+    }
+}
+
+/// Logs why the listener with this key closes a connection.
+fn log_stranger(core: &mut Core, key: Key, what: Misconduct) {
+    if let Group { role: Role::Listener(port), channel, .. } = &mut core.sessions.groups[key.index()] {
+        strangers::log(
+            (&mut core.logs, core.watch.moment().now),
+            (About::Session, channel),
+            &mut port.strangers,
+            what,
+        );
+    }
+}
+
+/// Closes a connection whose slot its full listener needs.
+pub(crate) fn evict(core: &mut Core, key: Key) {
+    log_stranger(core, core.sessions.links[key.index()].group, Misconduct::Stall);
+    refuse_silently(core, key);
 }
 
 /// Diagnoses a peer that speaks TLS to a plain endpoint, if these malformed `bytes` look like TLS. A listener counts
@@ -185,7 +209,12 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
             }
             // A peek never gets past a partial header to the end of the input, so only the poller can tell of that end.
             Ok(None) if link.reading.end == InputEnd::Unknown => return false,
-            Ok(None) | Err(_) => refuse_silently(core, key),
+            Ok(None) => refuse_silently(core, key),
+            Err(_) => {
+                let group = link.group;
+                log_stranger(core, group, Misconduct::Garbage("the PROXY protocol"));
+                refuse_silently(core, key);
+            }
         },
         (Some(bytes), _) => take_head(core, key, awaited, &mut scratch[..bytes]),
     }
@@ -227,6 +256,9 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
         Ok(None) => {}
         Err((status, text)) => {
             note_unwanted_tls(core, key, head);
+            if !tls::begins(head) {
+                log_stranger(core, group, Misconduct::Garbage("WebSocket"));
+            }
             opening::refuse(core, key, status, text);
         }
         Ok(Some((Request::Check { wants_body }, _))) => {
@@ -237,7 +269,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
             closing::linger(core, key, closing::LINGER);
         }
         Ok(Some((Request::Upgrade(upgrade), length))) => {
-            if opening::admit_or_refuse(core, key) {
+            if admit_origin(core, key, &upgrade) && opening::admit_or_refuse(core, key) {
                 output::append(core, key, |_, out| http::emit_acceptance(&upgrade, out));
                 core.sessions.links[key.index()].websocket = Some(Box::new(WebSocket::new(None)));
                 let request = HttpRequest {
@@ -251,6 +283,28 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
         }
     }
     None
+}
+
+/// Refuses the upgrade of a page whose site may not connect. Returns whether it may.
+fn admit_origin(core: &mut Core, key: Key, upgrade: &Upgrade<'_>) -> bool {
+    let group = &core.sessions.groups[core.sessions.links[key.index()].group.index()];
+    let (Role::Listener(port), Some(origin)) = (&group.role, upgrade.origin) else { return true };
+    if port.origins.admit(origin, upgrade.is_forwarded) {
+        return true;
+    }
+    let channel = &group.channel;
+    port.origin_hint.give(anonymous!(
+        "sessions {}: a web page is refused for its origin; if its site is yours, add it with `allow_origin`",
+        channel
+    ));
+    let now = core.watch.moment().now;
+    core.logs.detail(
+        now,
+        About::Session,
+        format_args!("sessions {channel}: the origin {origin:?} is refused"),
+    );
+    opening::refuse(core, key, Status::Forbidden, "this origin is not allowed; see allow_origin");
+    false
 }
 
 /// Acts on the response to a dialler's upgrade, if it is complete. Returns its length if it has opened the session.
@@ -279,6 +333,10 @@ fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<us
 pub(crate) fn time_out(core: &mut Core, key: Key) {
     let link = &core.sessions.links[key.index()];
     let Some(awaited) = link.awaited() else { return };
+    if let Awaited::Tls { .. } | Awaited::Request | Awaited::ProxyHeader = awaited {
+        log_stranger(core, link.group, Misconduct::Stall);
+    }
+    let link = &core.sessions.links[key.index()];
     match awaited {
         Awaited::Refusal if link.claim == Some(Claim::Closing) => {
             opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);

@@ -17,6 +17,7 @@ pub(crate) mod accepting;
 pub(crate) mod calls;
 pub(crate) mod closing;
 mod dialling;
+mod displacing;
 pub(crate) mod draining;
 pub(crate) mod frames;
 pub(crate) mod handshake;

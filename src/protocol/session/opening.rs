@@ -16,7 +16,8 @@ use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId, SharedTime};
 use crate::state::sessions::{
-    Awaited, Backlog, FIRST_OWNER, Open, Output, Progress, Reading, Role, SessionLink, Stage, Unsent, Writing,
+    Arrival, Awaited, Backlog, FIRST_OWNER, Open, Output, Progress, Reading, Role, SessionLink, Stage,
+    Unsent, Writing,
 };
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
@@ -30,7 +31,7 @@ const HEALTH_CHECK_TIME_MAX: Duration = Duration::from_millis(250);
 pub(super) const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
 /// Adds the link for a new `stream`, which must be registered with the poller under the next link index.
-pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAddr) -> Key {
+pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAddr, arrival: Arrival) -> Key {
     let sessions = &mut core.sessions;
     let moment = core.watch.moment();
     let owner = FIRST_OWNER + sessions.links.next_key().index();
@@ -41,6 +42,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
         group,
         limits: limits.clone(),
         remote,
+        arrival,
         claim: None,
         stream,
         websocket: None,
@@ -115,6 +117,13 @@ pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
         closing::send_notice(core, key, CloseReason::Drain, text);
     }
     closing::linger(core, key, closing::LINGER);
+}
+
+/// Counts a connection as refused, and closes it without an answer.
+pub(super) fn refuse_silently(core: &mut Core, key: Key) {
+    let group = core.sessions.links[key.index()].group;
+    core.sessions.groups[group.index()].totals.failed += 1;
+    closing::remove(core, key);
 }
 
 /// Makes a link a session, starts its heartbeat, and queues `Opened`. `request` is the upgrade request of a WebSocket.

@@ -1,8 +1,8 @@
 //! Returns a member's places under `requests_per_member_max`, and tells a host that waits for one. `requests/places.rs` explains
 //! the limit.
 //!
-//! A place returns in four ways: the member answers its request, the request is withdrawn unsent, an abandoned request's time is
-//! over, or the connection ends. An ACK returns none, because a thread of a busy worker can answer probes.
+//! A place returns in four ways: the member answers its request, the request is withdrawn unsent, the member handles a trial, or the
+//! connection ends. An ACK returns none, because a thread of a busy worker can answer probes.
 
 use super::egress;
 use crate::requests::RequestId;
@@ -10,10 +10,24 @@ use crate::requests::places::Places;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, Need};
+use crate::wire::{DeclineReason, Outcome};
 
-/// Notes that a request has ended, and takes no place any more.
-pub(crate) fn free(core: &mut Core, index: ConnectionIx) {
-    change(core, index, |_| true);
+/// Notes that a request was withdrawn unsent.
+pub(crate) fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId) {
+    change(core, index, |places| {
+        places.end_trial(request.correlation(), false);
+        true
+    });
+}
+
+/// Notes that a request has taken an overdue place.
+#[cold]
+pub(crate) fn begin_trial(core: &mut Core, index: ConnectionIx, request: RequestId) {
+    let now = core.clock_now();
+    change(core, index, |places| {
+        places.begin_trial(request.correlation(), now);
+        false
+    });
 }
 
 /// Notes that the host has given up a request that the member may be working on.
@@ -25,9 +39,25 @@ pub(crate) fn abandon(core: &mut Core, index: ConnectionIx, request: RequestId) 
     });
 }
 
-/// Notes an answer to no pending request, which may be an abandoned one.
-pub(crate) fn answer_late(core: &mut Core, index: ConnectionIx, correlation: u64) {
-    change(core, index, |places| places.answer(correlation));
+/// Notes a member's answer. Unless its request `was_pending`, that may be an abandoned one.
+pub(crate) fn answer(
+    core: &mut Core,
+    index: ConnectionIx,
+    correlation: u64,
+    outcome: Outcome,
+    was_pending: bool,
+) {
+    // The engine of a hung worker gives these two by itself.
+    let was_handled = !matches!(
+        outcome,
+        Outcome::Failed(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded)
+    );
+    change(core, index, |places| {
+        if was_handled {
+            places.end_trial(correlation, true);
+        }
+        was_pending || places.answer(correlation)
+    });
 }
 
 /// Returns when [`expire`] has work.
@@ -35,7 +65,7 @@ pub(crate) fn need(core: &Core) -> Need {
     Need::timer(DueReason::TimeOut, core.sending.abandoned.first().map(|(at, _)| at))
 }
 
-/// Frees those places of one member whose abandoned requests have had their time.
+/// Lets the time of one member's places pass.
 pub(crate) fn expire(core: &mut Core) {
     let now = core.watch.moment().now;
     if let Some(number) = core.sending.abandoned.pop_due(now) {

@@ -1,6 +1,6 @@
 //! The settings that publishers and subscribers share, and the bounds of their queues that follow from those.
 
-use crate::config::{Transport, bound};
+use crate::config::{MESSAGE_BYTES_DEFAULT, Transport, bound};
 use crate::error::RegisterError;
 use crate::fanout::{Bound, LATEST_BYTES_DEFAULT, LATEST_MESSAGES_MAX, LatestBound};
 use crate::registration::client_server;
@@ -17,7 +17,7 @@ const QUEUE_BYTES_MIN: u64 = 16 << 10;
 pub(super) struct Common {
     pub(super) records_max: Option<u32>,
     pub(super) bytes_max: Option<u64>,
-    pub(super) message_bytes_max: u32,
+    pub(super) message_bytes_max: Option<u32>,
     pub(super) numbering: Numbering,
     pub(super) keeps_latest: bool,
 }
@@ -26,14 +26,14 @@ impl Common {
     pub(super) const DEFAULT: Self = Self {
         records_max: None,
         bytes_max: None,
-        message_bytes_max: 0,
+        message_bytes_max: None,
         numbering: Numbering::ByAgreement,
         keeps_latest: false,
     };
 
     /// Checks the settings, and returns them as they apply to a transport.
     pub(super) fn on(self, transport: Transport) -> Result<Self, RegisterError> {
-        client_server::check_limit(self.message_bytes_max)?;
+        client_server::check_limit(self.record_bytes_max())?;
         if transport == Transport::Direct {
             if self.records_max.is_some() {
                 return Err(RegisterError::QueueRecordsNeedsLibzmq);
@@ -43,7 +43,8 @@ impl Common {
         }
         bound("queue_records_max", self.records_max.unwrap_or(RECORDS_DEFAULT).into(), 2..=1_000_000)?;
         if let Some(bytes) = self.bytes_max {
-            if self.message_bytes_max == 0 {
+            // By the default, a queue would hold hardly any records.
+            if self.message_bytes_max.unwrap_or(0) == 0 {
                 return Err(RegisterError::QueueBytesNeedsMessageBytes);
             }
             bound("queue_bytes_max", bytes, 4 * self.frame_bytes()..=u64::MAX)?;
@@ -52,13 +53,18 @@ impl Common {
         Ok(if self.is_numbered() { self } else { Self { numbering: Numbering::Off, ..self } })
     }
 
+    /// Returns the limit on records, or 0 for none.
+    pub(super) fn record_bytes_max(self) -> u32 {
+        self.message_bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT)
+    }
+
     pub(super) fn is_numbered(self) -> bool {
         self.numbering == Numbering::Always
     }
 
     /// Returns the size of the largest frame of records.
     fn frame_bytes(self) -> u64 {
-        u64::from(self.message_bytes_max).max(if self.is_numbered() { ENVELOPE_BYTES_MAX as u64 } else { 1 })
+        u64::from(self.record_bytes_max()).max(if self.is_numbered() { ENVELOPE_BYTES_MAX as u64 } else { 1 })
     }
 
     /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.

@@ -107,6 +107,12 @@ pub(crate) enum End {
     Unadmitted,
 }
 
+impl End {
+    pub(crate) const fn failure(self) -> Option<Failure> {
+        if let Self::Failed(failure) = self { Some(failure) } else { None }
+    }
+}
+
 impl Ending {
     #[inline]
     pub(crate) const fn confirmed_close(&self) -> Option<&ConfirmedClose> {

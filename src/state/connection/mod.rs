@@ -343,9 +343,14 @@ impl Connection {
         }
     }
 
-    /// Returns whether the host's limit for each member allows another request to this peer.
-    #[inline]
+    /// Returns whether the host's limit for each member allows another request to this peer, if only as a trial.
     pub(crate) fn has_place(&self, requests: &Requests) -> bool {
+        self.calls.places.as_ref().is_none_or(|it| it.takes_request(requests.count(self.id.index().number())))
+    }
+
+    /// Returns whether it allows one that is no trial.
+    #[inline]
+    pub(crate) fn has_free_place(&self, requests: &Requests) -> bool {
         self.calls.places.as_ref().is_none_or(|it| it.has_free(requests.count(self.id.index().number())))
     }
 

@@ -67,7 +67,8 @@ impl Intent {
 
     /// Begins to wait for the next attempt, and returns its time.
     pub(crate) fn back_off(&mut self, moment: &Moment) -> ClockTime {
-        let retry = self.backoff.next_attempt(moment.now);
+        let failure = self.last_end.and_then(End::failure);
+        let retry = self.backoff.next_attempt(failure, moment.now);
         self.phase = IntentPhase::waiting(retry, moment);
         retry
     }

@@ -10,13 +10,16 @@ use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::collections::timer_heap::TimerHeap;
 use crate::endpoint::Scheme;
+use crate::logs::Hint;
 use crate::name::ChannelName;
 use crate::state::dial::backoff::Backoff;
+use crate::state::hints::StrangerLines;
 use crate::state::session_view::SessionEnd;
 use crate::state::stats::totals::{Tally, TlsTally};
 use crate::state::stats::traffic::Sent;
 use crate::tls::Tls;
 use crate::wire::HostState;
+use crate::wire::session::origins::Origins;
 
 /// This many bytes are assumed to arrive in no time. Without that, every small push would stretch the configured
 /// time-outs. A larger value would take time away from clients on slow networks.
@@ -166,6 +169,9 @@ pub(crate) struct Port {
     pub(crate) addresses: Addresses,
     /// The accepted WebSocket subprotocols.
     pub(crate) subprotocols: Vec<Box<str>>,
+    pub(crate) origins: Origins,
+    pub(crate) origin_hint: Hint,
+    pub(crate) strangers: StrangerLines,
     /// The sum of the links' reservations from the input budget. `protocol/session/input.rs` explains that budget.
     pub(crate) input_memory: u64,
     /// The links that wait for a reservation, ordered by the bytes that they want and then by ticket. A link whose
@@ -180,7 +186,7 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn new(socket: Key, subprotocols: Vec<Box<str>>) -> Self {
+    pub(crate) fn new(socket: Key, subprotocols: Vec<Box<str>>, origins: Origins) -> Self {
         Self {
             socket: Some(socket),
             has_logged_bind_error: false,
@@ -188,6 +194,9 @@ impl Port {
             next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
             subprotocols,
+            origins,
+            origin_hint: Hint::default(),
+            strangers: StrangerLines::default(),
             input_memory: 0,
             smallest: TimerHeap::new(),
             oldest: TimerHeap::new(),
@@ -218,7 +227,7 @@ impl Addresses {
 
     /// Counts a connection with the first of these claims that has room.
     pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32, claims: &[Claim]) -> Option<Claim> {
-        let counts = self.0.entry(Self::network(address)).or_default();
+        let counts = self.0.entry(network_of(address)).or_default();
         let max = [admitted_max, admitted_max + Self::EXTRA_CLOSING_MAX];
         let claim = *claims.iter().find(|claim| counts[**claim as usize] < max[**claim as usize])?;
         counts[claim as usize] += 1;
@@ -226,20 +235,20 @@ impl Addresses {
     }
 
     pub(crate) fn release(&mut self, address: IpAddr, claim: Claim) {
-        let network = Self::network(address);
+        let network = network_of(address);
         let Some(counts) = self.0.get_mut(&network) else { return };
         counts[claim as usize] -= 1;
         if *counts == [0; 2] {
             self.0.remove(&network);
         }
     }
+}
 
-    /// Returns the key under which an address is counted. For IPv6 that is its /64, all of which one machine can use.
-    fn network(address: IpAddr) -> IpAddr {
-        match address {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            IpAddr::V4(_) => address,
-        }
+/// Returns the key under which an address is counted. For IPv6 that is its /64, all of which one machine can use.
+pub(crate) fn network_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V4(_) => address,
     }
 }
 

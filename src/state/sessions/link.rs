@@ -186,6 +186,15 @@ pub(crate) struct Writing {
     pub(crate) unsent: Unsent,
 }
 
+/// How a link has come about. Accepted links are numbered in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    Dialled,
+    Accepted(u64),
+    /// Its file descriptor is from the host's reserve, until it has displaced another link.
+    Borrowing(u64),
+}
+
 #[derive(Debug)]
 pub(crate) struct SessionLink {
     /// Change it only through [`Sessions::set_stage`](super::Sessions::set_stage), which keeps counts and timers right.
@@ -195,6 +204,7 @@ pub(crate) struct SessionLink {
     pub(crate) group: Key,
     pub(crate) limits: Arc<Limits>,
     pub(crate) remote: SocketAddr,
+    pub(crate) arrival: Arrival,
     /// How the link counts against `sessions_per_address_max`, if it does.
     pub(crate) claim: Option<Claim>,
     pub(crate) stream: Stream,

@@ -16,9 +16,9 @@ mod round_trip;
 use std::collections::BTreeSet;
 
 pub(crate) use self::backlog::{Backlog, Fit};
-pub(crate) use self::group::{Claim, Group, Limits, Port, Role, SessionTotals};
+pub(crate) use self::group::{Claim, Group, Limits, Port, Role, SessionTotals, network_of};
 pub(crate) use self::link::{
-    Awaited, InputEnd, Linger, Open, Purpose, Reading, SessionLink, Stage, Unsent, Writing,
+    Arrival, Awaited, InputEnd, Linger, Open, Purpose, Reading, SessionLink, Stage, Unsent, Writing,
 };
 pub(crate) use self::output::Output;
 pub(crate) use self::progress::{IN_FLIGHT_BYTES_MAX, Progress};
@@ -50,6 +50,8 @@ pub(crate) struct Sessions {
     pub(crate) links: Slots<SessionLink>,
     /// How many of the links are closing.
     pub(crate) closing: usize,
+    /// How many links were accepted so far.
+    pub(crate) accepted: u64,
     /// Tags the ids and tokens of sessions. It differs from the number that tags those of service peers, so the two
     /// kinds are never confused.
     pub(crate) engine: EngineNumber,
@@ -88,6 +90,7 @@ impl Sessions {
             groups: Slots::new(),
             links: Slots::new(),
             closing: 0,
+            accepted: 0,
             engine,
             requests: pending_set.track(
                 &[Task::SessionTimeOuts],

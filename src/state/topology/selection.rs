@@ -83,7 +83,7 @@ pub(crate) fn select(
 /// they make a healthy member seem busy. For a request, which has a deadline, they therefore do not count.
 fn pending(member: &Connection, requests: &Requests, is_request: bool) -> u64 {
     let messages = if member.confirms() && !is_request { member.ledger.delivery().pending } else { 0 };
-    let given_up = member.calls.places.as_ref().map_or(member.calls.given_up, |places| places.abandoned());
+    let given_up = member.calls.places.as_ref().map_or(member.calls.given_up, |places| places.given_up());
     u64::from(requests.count(member.id.index().number()) + given_up) + messages
 }
 

@@ -43,6 +43,8 @@ pub struct Upgrade<'a> {
     /// The path and the query.
     pub target: &'a str,
     pub origin: Option<&'a str>,
+    /// Whether a proxy has added `Forwarded` or `X-Forwarded-For`.
+    pub is_forwarded: bool,
     pub key: &'a [u8],
     /// The first that the client offers and the listener accepts.
     pub subprotocol: Option<&'a str>,
@@ -50,6 +52,7 @@ pub struct Upgrade<'a> {
 
 /// The fields of a head that matter here.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct Fields<'a> {
     upgrades_to_websocket: bool,
     is_connection_upgraded: bool,
@@ -57,6 +60,7 @@ struct Fields<'a> {
     key: Option<&'a [u8]>,
     accept: Option<&'a [u8]>,
     origin: Option<&'a [u8]>,
+    is_forwarded: bool,
     is_any_repeated: bool,
 }
 
@@ -66,6 +70,7 @@ impl<'a> Fields<'a> {
         let lists = |token: &[u8]| items(value).any(|it| it.eq_ignore_ascii_case(token));
         self.upgrades_to_websocket |= is("upgrade") && lists(b"websocket");
         self.is_connection_upgraded |= is("connection") && lists(b"upgrade");
+        self.is_forwarded |= is("forwarded") || is("x-forwarded-for");
         for (wanted, place) in [
             ("sec-websocket-version", &mut self.version),
             ("sec-websocket-key", &mut self.key),
@@ -127,7 +132,8 @@ pub fn parse_request<'a>(
     let key = fields.key.filter(|key| is_key(key) && line.method == "GET" && !fields.is_any_repeated);
     match (key, fields.origin.map(std::str::from_utf8).transpose()) {
         (Some(key), Ok(origin)) => {
-            Ok(Some((Request::Upgrade(Upgrade { target: line.target, origin, key, subprotocol }), length)))
+            let (target, is_forwarded) = (line.target, fields.is_forwarded);
+            Ok(Some((Request::Upgrade(Upgrade { target, origin, is_forwarded, key, subprotocol }), length)))
         }
         _ => Err((Status::BadRequest, "the upgrade is not valid")),
     }

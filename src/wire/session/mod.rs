@@ -2,6 +2,7 @@
 
 pub mod http;
 mod library;
+pub(crate) mod origins;
 mod packet;
 pub mod proxy;
 #[cfg(test)]

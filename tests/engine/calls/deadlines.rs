@@ -5,7 +5,7 @@ use std::time::Duration;
 use wakeful::{DeclineReason, Event, OwnedEvent, Pressure, host_fn};
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, ms, s, seeded, settle, spend, transport, until};
+use wakeful_testkit::{Node, clock, ms, s, seeded, settle, spend, transport, until};
 
 use super::{KINDS, Kind, Policy, await_tokens, peer, tokens};
 
@@ -55,6 +55,65 @@ fn a_server_that_stood_still_skips_and_counts_expired_requests() {
             nodes[0].inbox.events.len() as u64 + nodes[0].engine.snapshot().counters.requests_expired == 101
         });
         assert_eq!(tokens(&mut server).len(), 1, "{kind:?}");
+    }
+}
+
+/// Returns a caller, and a server that reads only a few frames in a turn of 50 µs.
+fn pair_with_slow_reading(kind: Kind) -> (Node, Node) {
+    let pair = kind.pair(Policy::SkipExpired);
+    clock::set_tick(Duration::from_micros(10));
+    pair
+}
+
+/// Makes requests in frames of their own.
+fn ask_singly(kind: Kind, caller: &mut Node, timeout: Duration) {
+    for _ in 0..40 {
+        kind.ask(caller, timeout);
+        caller.flush();
+    }
+}
+
+/// Returns how many requests one call with a small budget hands to the host.
+fn answer_briefly(server: &mut Node) -> usize {
+    let mut handled = 0;
+    let mut host = host_fn(|event, outbox| {
+        if let Event::Request { token, .. } = event {
+            handled += 1;
+            outbox.reply(token, &[]).unwrap();
+        }
+    });
+    let _ = server.engine.turn_for(Duration::from_micros(50), &mut host);
+    handled
+}
+
+#[test]
+fn after_a_stall_no_request_is_handled_whose_cancellation_has_arrived() {
+    for kind in KINDS {
+        let (mut caller, mut server) = pair_with_slow_reading(kind);
+        ask_singly(kind, &mut caller, ms(500));
+        let _ = caller.pass(ms(600));
+        kind.ask(&mut caller, s(60));
+        settle(&mut [&mut caller]);
+        spend(s(3));
+        let handled: usize = (0..1_000).map(|_| answer_briefly(&mut server)).sum();
+        assert_eq!((handled, server.engine.snapshot().counters.requests_expired), (1, 40), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_loop_at_1_hz_gets_requests_although_more_keep_coming() {
+    for kind in KINDS {
+        let (mut caller, mut server) = pair_with_slow_reading(kind);
+        ask_singly(kind, &mut caller, s(600));
+        let is_served = (0..60).any(|second| {
+            if second % 2 == 0 {
+                kind.ask(&mut caller, s(600));
+            }
+            settle(&mut [&mut caller]);
+            spend(s(1));
+            answer_briefly(&mut server) > 0
+        });
+        assert!(is_served, "{kind:?}");
     }
 }
 

@@ -169,6 +169,58 @@ fn a_place_returns_15_s_after_the_caller_gave_up_and_only_once() {
 }
 
 #[test]
+fn a_worker_that_has_dropped_a_job_gets_its_place_back_by_a_trial() {
+    for kind in KINDS {
+        let mut pool = Pool::new(kind, 1, 1);
+        pool.ask(s(2)).unwrap();
+        let _dropped = pool.only_job();
+        pool.pass(17);
+        for _ in 0..3 {
+            pool.ask(s(2)).unwrap();
+            let job = pool.only_job();
+            pool.finish(job);
+            pool.settle();
+        }
+    }
+}
+
+#[test]
+fn a_hung_worker_gets_a_job_only_if_no_other_is_free_and_only_once_in_15_s() {
+    for kind in KINDS {
+        let mut pool = Pool::new(kind, 3, 1);
+        pool.ask(s(2)).unwrap();
+        let (hung, hanging) = pool.only_job();
+        pool.pass(17);
+        for _ in 0..10 {
+            pool.ask(s(60)).unwrap();
+            let job = pool.only_job();
+            assert_ne!(job.0, hung);
+            pool.finish(job);
+            pool.settle();
+        }
+        (0..2).for_each(|_| _ = pool.ask(s(600)).unwrap());
+        assert!(pool.jobs().iter().all(|job| job.0 != hung));
+        for _ in 0..2 {
+            pool.ask(s(60)).unwrap();
+            let (worker, trial) = pool.only_job();
+            assert_eq!(worker, hung);
+            pool.workers[hung].engine.decline(trial, DeclineReason::CapacityExceeded).unwrap();
+            pool.pass(14);
+            assert_eq!((pool.ask(s(60)), pool.writables()), (Err(SendError::WouldBlock), 0));
+            pool.pass(1);
+            assert_eq!(pool.writables(), 1);
+        }
+        pool.finish((hung, hanging));
+        for _ in 0..2 {
+            pool.settle();
+            pool.ask(s(60)).unwrap();
+            let (_, token) = pool.only_job();
+            pool.workers[hung].engine.decline(token, DeclineReason::CapacityExceeded).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_server_declines_a_forgotten_request_only_if_it_has_expired() {
     for kind in KINDS {
         let mut pool = Pool::new(kind, 1, 1);

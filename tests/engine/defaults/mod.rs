@@ -4,6 +4,7 @@ mod agreement;
 mod dropped_topics;
 mod feeds;
 mod goodput;
+mod limits;
 mod overload;
 mod replays;
 mod send_queues;

@@ -63,6 +63,40 @@ fn a_burst_that_takes_under_three_quarters_of_its_time_out_is_answered_in_full()
 }
 
 #[test]
+fn cancellations_get_no_other_request_of_a_healthy_burst_declined() {
+    // Request 86 is next in line at 30 % of the time-out.
+    for cancelled in [86..87, 150..151, 86..96, 190..200] {
+        let (mut near, mut far) = slow_pair(server());
+        let requests: Vec<_> =
+            (0..200).map(|_| near.engine.request(&channel(), &[b"?"], s(2)).unwrap()).collect();
+        for step in 0..200 {
+            if step == 86 {
+                assert!(requests[cancelled.clone()].iter().all(|request| near.engine.cancel(*request)));
+            }
+            serve_one(&mut near, &mut far, ms(7));
+        }
+        settle(&mut [&mut near]);
+        assert_eq!(replies(&mut near), 200 - cancelled.len(), "{cancelled:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_was_cancelled_gets_no_later_burst_declined() {
+    let (mut near, mut far) = slow_pair(server());
+    let burst = |near: &mut Node| -> Vec<_> {
+        (0..100).map(|_| near.engine.request(&channel(), &[b"?"], s(18)).unwrap()).collect()
+    };
+    let batch = burst(&mut near);
+    (0..50).for_each(|_| serve_one(&mut near, &mut far, ms(100)));
+    batch.into_iter().for_each(|request| _ = near.engine.cancel(request));
+    (0..250).for_each(|_| serve_one(&mut near, &mut far, ms(100)));
+    near.events();
+    burst(&mut near);
+    (0..101).for_each(|_| serve_one(&mut near, &mut far, ms(100)));
+    assert_eq!(replies(&mut near), 100);
+}
+
+#[test]
 fn shed_requests_do_not_make_a_slow_handler_look_fast() {
     let (mut near, mut far) = slow_pair(server());
     for timeout in [[ms(100); 40], [s(60); 40]].concat() {
@@ -182,8 +216,8 @@ fn a_late_end_is_a_sign_of_overload_only_if_its_request_had_waited() {
 }
 
 #[test]
-fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
-    for (wait, expected) in [(ms(200), None), (ms(300), Some(DeclineReason::CapacityExceeded))] {
+fn one_caller_that_cancels_or_leaves_shows_no_overload() {
+    for wait in [ms(200), ms(300)] {
         for leaves in [false, true] {
             let (mut near, mut far) = pair(client(), (node(), server()));
             let at = Endpoint::try_from(&far.engine.snapshot().servers[0].bound).unwrap();
@@ -206,7 +240,7 @@ fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
             settle(&mut [&mut far]);
             let _ = far.pass(ms(200));
             assert!(far.engine.check_request(token).is_none());
-            assert_eq!(decline_of(&mut near, &mut far, ms(500), s(1)), expected, "{wait:?}, {leaves}");
+            assert_eq!(decline_of(&mut near, &mut far, ms(500), s(1)), None, "{wait:?}, {leaves}");
         }
     }
 }

@@ -102,7 +102,7 @@ fn a_frame_that_claims_more_than_twice_the_limit_ends_its_publisher_at_once() {
     }
 }
 
-/// The bytes of an unfinished record do not extend the deadline.
+/// A trickle within an unfinished record does not extend the deadline.
 #[test]
 fn a_record_that_is_never_finished_is_no_sign_of_life() {
     let (mut stage, _trap, mut stream) = heard(Subscriber::new(ticks()));

@@ -1,4 +1,4 @@
-//! A publisher is not declared dead for the time in which its subscriber leaves its input unread.
+//! A publisher is not declared dead while its record is arriving, however slowly its subscriber reads.
 
 use std::io::Write;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use wakeful_testkit::{Node, any_path, arrive, channel, ms, s, seeded, spend, tra
 
 use super::wire::{RawPublisher, raw_pair_of, records, silent_raw_pair};
 use super::{story, subscriber};
+
+const PIECE_BYTES: usize = 4 << 10;
 
 fn direct_node() -> Node {
     Node::of(transport::builder_on(Transport::Direct, seeded()).build().unwrap())
@@ -109,35 +111,53 @@ fn trickle_to<'a>(
     None
 }
 
+/// Returns a record that takes 40 s in pieces of 4 KiB, and the line of its event.
+fn large_record() -> (Vec<u8>, String) {
+    let text = "x".repeat(80 * PIECE_BYTES);
+    (zmtp::record(&[b"t", &records(0, 0, &[&text])]), format!("t={text}"))
+}
+
 #[test]
-fn only_the_time_in_which_the_subscriber_reads_counts_against_a_slow_record() {
-    let text = "x".repeat(50);
-    let record = zmtp::record(&[b"t", &records(0, 0, &[&text])]);
-    let (line, time) = trickle(record.chunks(1), ms(400)).unwrap();
-    assert!(line == format!("t={text}") && time > s(40), "{line} at {time:?}");
-    for (unread, lost_at) in [(ms(0), s(15)), (ms(250), s(30))] {
-        let (line, time) = trickle(record.chunks(1), unread).unwrap();
-        assert!(line == "noRecord" && time.abs_diff(lost_at) <= s(1), "{line} at {time:?}");
+fn a_large_record_may_take_long_but_a_publisher_that_stops_within_it_is_lost() {
+    let (record, expected) = large_record();
+    for unread in [ms(0), ms(400)] {
+        let (line, time) = trickle(record.chunks(PIECE_BYTES), unread).unwrap();
+        assert!(line == expected && time > s(40), "{line:.20} at {time:?}");
+        let half = record.chunks(PIECE_BYTES).take(40).chain(std::iter::repeat(&b""[..]));
+        let (line, time) = trickle(half, unread).unwrap();
+        assert!(line == "noRecord" && time.abs_diff(s(20 + 15)) <= s(1), "{line:.20} at {time:?}");
     }
 }
 
 #[test]
-fn neither_an_empty_socket_nor_unread_commands_earn_time() {
-    for piece in [&b""[..], b"\x04\x07\x04PING\0\0"] {
+fn neither_an_empty_socket_nor_commands_earn_time() {
+    for piece in [&b""[..], &b"\x04\x07\x04PING\0\0".repeat(500)] {
         let (line, time) = trickle(std::iter::repeat(piece), ms(400)).unwrap();
         assert!(line == "noRecord" && time <= s(16), "{line} at {time:?}");
     }
 }
 
 #[test]
-fn the_first_record_of_a_publisher_is_excused_too() {
+fn the_first_record_of_a_publisher_may_take_long_too() {
     transport::pin(Transport::Direct);
-    let record = zmtp::record(&[b"t", &records(0, 0, &["first"])]);
-    let first_event = |unread| {
-        trickle_to(silent_raw_pair(subscriber(true).numbered().backpressure()), record.chunks(1), unread)
+    let (record, expected) = large_record();
+    let first_event = |bytes| {
+        trickle_to(silent_raw_pair(subscriber(true).numbered().backpressure()), record.chunks(bytes), ms(0))
     };
-    assert_eq!(first_event(ms(400)).unwrap().0, "t=first");
-    assert_eq!(first_event(ms(0)).unwrap().0, "TimedOut");
+    assert!(first_event(PIECE_BYTES).unwrap().0 == expected);
+    assert_eq!(first_event(1).unwrap().0, "TimedOut");
+}
+
+/// Each turn finds only what a socket holds.
+#[test]
+fn a_host_that_works_for_a_second_between_its_turns_keeps_the_publisher_of_a_large_record() {
+    let ((mut raw, mut sink), (record, expected)) = (raw_pair(), large_record());
+    for piece in record.chunks(PIECE_BYTES) {
+        raw.0.write_all(piece).unwrap();
+        arrive();
+        let _ = sink.pass(s(1));
+    }
+    assert!(story(&mut sink) == [expected]);
 }
 
 /// The large record arrives in the time of the handlers, as it does through a small socket.
@@ -149,12 +169,12 @@ fn a_slow_handler_for_one_publisher_does_not_cost_another_its_large_record() {
     sink.engine.set_publisher_endpoints(&channel(), &[slow, at]).unwrap();
     super::expect(&mut source, &mut sink, &["ready"]);
     let mut is_delivered = false;
-    for piece in zmtp::record(&[b"t", &records(0, 0, &["large"])]).chunks(1).chain([&b""[..]]) {
+    for piece in large_record().0.chunks(PIECE_BYTES).chain([&b""[..]]) {
         super::publish(&mut source, "t", "small");
         let _ = source.pass(s(1));
         arrive();
         let mut host = host_fn(|event, _| match event {
-            Event::Published { parts, .. } if parts[0] == *b"large" => is_delivered = true,
+            Event::Published { parts, .. } if parts[0].len() > PIECE_BYTES => is_delivered = true,
             Event::Published { .. } => {
                 raw.0.write_all(piece).unwrap();
                 spend(s(1));

@@ -419,7 +419,8 @@ fn each_admission_announces_the_largest_pack() {
     let small_frames: &[u8] = if node.is_direct() { &[] } else { &[7, 0, 0, 0, 0] };
     assert_eq!(
         raw.hello(&mut node, APPLICATION).extensions,
-        [&unlimited[..], &[6, 0, 0, 0, 0], small_frames].concat()
+        [&unlimited[..18], &[4, 0, 0, 0, 4, 16, 0, 0, 0], &unlimited[18..], &[6, 0, 0, 0, 0], small_frames]
+            .concat()
     );
 }
 

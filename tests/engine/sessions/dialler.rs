@@ -166,7 +166,7 @@ fn an_outage_is_reported_once_and_the_attempts_go_on() {
     rig.pass(s(60));
     rig.is_quiet();
     let attempts = rig.node.engine.snapshot().session_groups[0].failed;
-    assert!((10..=20).contains(&attempts), "{attempts}");
+    assert!((60..=70).contains(&attempts), "{attempts}");
 }
 
 #[test]

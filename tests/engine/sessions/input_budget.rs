@@ -57,6 +57,19 @@ fn a_frame_waits_for_its_reservation_without_a_time_limit_and_small_ones_do_not_
 }
 
 #[test]
+fn with_nothing_set_unfinished_frames_get_256_mib() {
+    let mut rig = Rig::with(listener().payload_bytes_max(4 << 20));
+    let start = message(&vec![0; 4 << 20])[..2_000].to_vec();
+    let clients: Vec<_> = (0..70).map(|_| rig.open().0).collect();
+    for client in &clients {
+        rig.write(client, &start);
+    }
+    rig.is_quiet();
+    let memory = rig.node.engine.snapshot().session_groups[0].input_memory;
+    assert!((252 << 20..=256 << 20).contains(&memory), "{memory}");
+}
+
+#[test]
 fn a_login_that_waits_for_memory_is_not_late() {
     let mut rig = Rig::with(listener().input_budget_bytes(BUDGET).login_time_max(s(3)));
     let stopped = stopping(&mut rig, Wire::Tcp, 4);

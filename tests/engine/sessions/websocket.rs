@@ -16,7 +16,7 @@ const WS: Wire = Wire::WebSocket;
 
 #[test]
 fn the_host_sees_path_query_and_origin_and_a_browsers_extras_are_declined() {
-    let mut rig = Rig::with(WS.listener());
+    let mut rig = Rig::with(WS.listener().allow_origin("https://example.org"));
     let request = UPGRADE
         .replace("GET / ", "GET /game/7?token=s%20ecret&b=? ")
         .replace("Connection: Upgrade", "connection: keep-alive, UPGRADE")
@@ -33,6 +33,39 @@ fn the_host_sees_path_query_and_origin_and_a_browsers_extras_are_declined() {
     assert!(!format!("{session} {session:?}").contains("ecret"));
     assert_eq!(rig.payload(), b"early");
     rig.sends(&socket, ACCEPTANCE);
+}
+
+#[test]
+fn a_listener_on_loopback_refuses_the_pages_of_public_sites() {
+    let public = "Origin: https://game.example";
+    let cases = [
+        (WS.listener(), public.to_owned(), false),
+        (WS.listener(), "Origin: http://localhost:3000".into(), true),
+        (WS.listener(), "Origin: null".into(), true),
+        (WS.listener(), format!("{public}\r\nX-Forwarded-For: 192.0.2.7"), true),
+        (WS.listener(), format!("{public}\r\nForwarded: for=192.0.2.7"), true),
+        (WS.listener().allow_origin("*"), public.into(), true),
+        (WS.listener_at("0.0.0.0"), public.into(), true),
+        (WS.listener_at("0.0.0.0").allow_origin("https://other.example"), public.into(), false),
+        (WS.listener_at("0.0.0.0").allow_origin("https://other.example"), "Host: game".into(), true),
+    ];
+    for (listener, fields, is_admitted) in cases {
+        let (mut rig, request) = (Rig::with(listener), UPGRADE.replace("Host: game", &fields));
+        if is_admitted {
+            let socket = rig.connect();
+            rig.write(&socket, request.as_bytes());
+            rig.opened();
+        } else {
+            let answer = rig.http(request.as_bytes());
+            assert!(
+                is_answer(&answer, 403, "this origin is not allowed; see allow_origin"),
+                "{fields}: {answer}"
+            );
+            rig.is_quiet();
+        }
+    }
+    let refused = Node::new().engine.listen_sessions(WS.listener().allow_origin("game.example"));
+    assert_eq!(refused, Err(wakeful::RegisterError::Origin));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_FILTERS_LATER as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_ALLOW_ANY_KEY as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -40,6 +40,12 @@ fn given<T: Default + PartialEq>(number: T) -> Option<T> {
 
 fn time(nanos: u64) -> Option<Duration> {
     given(nanos).map(Duration::from_nanos)
+}
+
+/// Returns the items of a text that has commas between them.
+fn list<'a>(text: &'a wakeful_text, what: &str) -> Result<impl Iterator<Item = &'a str> + use<'a>> {
+    let all = text.is_given().then(|| text.read(what)).transpose()?;
+    Ok(all.into_iter().flat_map(|all| all.split(',').map(str::trim)))
 }
 
 fn lanes<T: FromStr<Err: Display>>(
@@ -153,6 +159,7 @@ impl wakeful_registration {
             ("sessions_per_address_max", self.sessions_per_address_max != 0, listener),
             ("input_budget_bytes", self.input_budget_bytes != 0, listener),
             ("subprotocols", self.subprotocols.is_given(), listener),
+            ("allow_origins", self.allow_origins.is_given(), listener),
             ("login_time_max", self.login_time_max != 0, listener),
             ("idle_time_max", self.idle_time_max != 0, listener),
             ("WAKEFUL_FLAG_DESCRIBED", self.has(WAKEFUL_FLAG_DESCRIBED), client || subscriber),
@@ -174,6 +181,7 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_ONE_FAMILY", self.has(WAKEFUL_FLAG_ONE_FAMILY), client || node || subscriber),
             ("WAKEFUL_FLAG_CLASSIC", self.has(WAKEFUL_FLAG_CLASSIC), fanout),
             ("WAKEFUL_FLAG_FILTERS_LATER", self.has(WAKEFUL_FLAG_FILTERS_LATER), subscriber),
+            ("WAKEFUL_FLAG_ALLOW_ANY_KEY", self.has(WAKEFUL_FLAG_ALLOW_ANY_KEY), answers || publisher),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -230,6 +238,17 @@ impl wakeful_registration {
         // SAFETY: As in `register`.
         let all = unsafe { read_all(self.allowed, self.allowed_count, "allowed") }?;
         let is_given = !all.is_empty() || self.has(WAKEFUL_FLAG_ALLOW_LIST);
+        let listens_with_keys = self.bind.is_given() && self.keys()?.is_some();
+        match (is_given, self.has(WAKEFUL_FLAG_ALLOW_ANY_KEY)) {
+            (true, true) => {
+                return Err(invalid("flags", "WAKEFUL_FLAG_ALLOW_ANY_KEY excludes a list of allowed keys"));
+            }
+            (false, false) if listens_with_keys => {
+                let advice = "it is empty; set WAKEFUL_FLAG_ALLOW_ANY_KEY to admit every key, or WAKEFUL_FLAG_ALLOW_LIST to admit none";
+                return Err(invalid("allowed", advice));
+            }
+            _ => {}
+        }
         is_given.then(|| each(&all, wakeful_remote::allowed)).transpose()
     }
 
@@ -305,13 +324,9 @@ impl wakeful_registration {
     pub(crate) fn listener(&self) -> Result<SessionListener> {
         let per_address = u32::try_from(self.sessions_per_address_max)
             .map_err(|_| invalid("sessions_per_address_max", "it is too large"))?;
-        let subprotocols =
-            self.subprotocols.is_given().then(|| self.subprotocols.read("subprotocols")).transpose()?;
         Ok(session_limits!(self, SessionListener, self.bind.parse("bind")?)
-            .with(
-                subprotocols.into_iter().flat_map(|list| list.split(',').map(str::trim)),
-                SessionListener::subprotocol,
-            )
+            .with(list(&self.subprotocols, "subprotocols")?, SessionListener::subprotocol)
+            .with(list(&self.allow_origins, "allow_origins")?, SessionListener::allow_origin)
             .with(given(self.input_budget_bytes), SessionListener::input_budget_bytes)
             .with(given(self.sessions_max), SessionListener::sessions_max)
             .with(given(per_address), SessionListener::sessions_per_address_max)

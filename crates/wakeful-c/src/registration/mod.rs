@@ -72,6 +72,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_CLASSIC = 262_144,
     /// Subscriber: it may begin without `filters`, and gets no record until `wakeful_add_filter`.
     WAKEFUL_FLAG_FILTERS_LATER = 524_288,
+    /// Listener with keys and without `allowed`: every key may connect. Not with `WAKEFUL_FLAG_ALLOW_LIST`.
+    WAKEFUL_FLAG_ALLOW_ANY_KEY = 1_048_576,
 }
 
 impl wakeful_flag {
@@ -115,8 +117,8 @@ pub struct wakeful_registration {
     /// This end's CURVE keys, in Z85. Not for sessions.
     pub public_key: wakeful_text,
     pub secret_key: wakeful_text,
-    /// The keys that may connect. WARNING: With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set. Set it for a
-    /// list that comes from a file.
+    /// The keys that may connect. With none, a listener with keys needs `WAKEFUL_FLAG_ALLOW_LIST` or
+    /// `WAKEFUL_FLAG_ALLOW_ANY_KEY`.
     pub allowed: *const wakeful_remote,
     pub allowed_count: usize,
     /// Server, client, mesh node: its security identity.
@@ -132,7 +134,7 @@ pub struct wakeful_registration {
     /// Mesh node: a `wakeful_object_role`.
     pub object_role: u32,
     /// * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
-    /// * Others: the largest record. Default none; from 4 KiB.
+    /// * Others: the largest record. Default 256 MiB of header and parts together; from 4 KiB.
     pub message_bytes_max: u32,
     /// Publisher or subscriber on libzmq: the length of each queue. The direct transport refuses it, because its queues
     /// count bytes. Default 1,000 records; 2 to 1,000,000.
@@ -188,7 +190,7 @@ pub struct wakeful_registration {
     /// Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
     pub subscribers_max: u64,
     /// Session listener: the memory for the input of all sessions together, and at least four payloads. A frame that
-    /// finds no room waits. Default none; 256 KiB to 1 TiB.
+    /// finds no room waits. Default 256 MiB, or 64 payloads if that is more; 256 KiB to 1 TiB.
     pub input_budget_bytes: u64,
     /// Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
     pub subprotocols: wakeful_text,
@@ -208,6 +210,9 @@ pub struct wakeful_registration {
     /// Subscriber: the channel of its publishers, if that is meant to differ from `name`, as when one engine reads a feed twice.
     /// A publisher of any other channel causes `WAKEFUL_EVENT_FAILED`.
     pub publisher_channel: wakeful_text,
+    /// Session listener: the sites whose pages may open a WebSocket, such as `https://game.example`, with commas between them. `*` stands
+    /// for all. Without it, only a listener on loopback checks, and refuses the pages of other machines unless they come through a proxy.
+    pub allow_origins: wakeful_text,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

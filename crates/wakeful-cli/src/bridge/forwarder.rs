@@ -248,7 +248,9 @@ impl Forwarder {
         self.lacks_place = sent == Err(SendError::WouldBlock);
         match sent {
             Err(error) if is_temporary(error) => None,
-            Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. }) => Some(Err("TooLarge")),
+            Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. } | SendError::OutOfMemory) => {
+                Some(Err("TooLarge"))
+            }
             sent => Some(sent.or(Err("Unavailable"))),
         }
     }

@@ -108,7 +108,7 @@ impl<'a> Caller<'a> {
             (flags.rid.clone().map_or_else(|| Rid::unique("cli"), Ok)?, random_generation());
         let part = match remote {
             Remote::Server(channel) => {
-                let client = own.protect(Client::new(channel.clone(), rid), Client::keys, Client::secret);
+                let client = flags.connection.configure(Client::new(channel.clone(), rid));
                 let listed = flags.registry_file.iter().flatten();
                 if endpoints.is_empty() {
                     engine.connect(client.described(listed.clone().cloned()))?;
@@ -120,14 +120,14 @@ impl<'a> Caller<'a> {
             }
             Remote::Node(mesh, _) => {
                 let node = MeshNode::new(mesh.clone(), rid.clone()).generation(generation);
-                let node = own.protect(node, MeshNode::keys, MeshNode::secret);
+                let node = flags.connection.configure(node);
                 engine.join(endpoints.iter().cloned().fold(node, MeshNode::peer))?;
                 Some(Part::Node(mesh.clone(), dialling_node(rid, generation)))
             }
             Remote::Publisher(channel) => {
                 // Only a numbered subscriber learns the channel of a numbered publisher that cannot agree.
                 let subscriber = Subscriber::new(channel.clone()).numbered().filters_later();
-                let subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
+                let subscriber = flags.connection.configure(subscriber);
                 engine.subscribe(endpoints.iter().cloned().fold(subscriber, Subscriber::publisher))?;
                 Some(Part::Subscriber(channel.clone()))
             }
@@ -266,7 +266,7 @@ fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDia
     let dialler = path.into_iter().fold(dialler, |dialler, path| dialler.path(path));
     let dialler = flags.connection.tls.settings()?.into_iter().fold(dialler, SessionDialler::tls);
     Ok(dialler
-        .payload_bytes_max(16 << 20)
+        .payload_bytes_max(flags.connection.message_bytes.unwrap_or(16 << 20))
         .heartbeat(SESSION_PING, silence)
         .frame_time_max(silence)
         .write_time_max(silence))

@@ -97,7 +97,7 @@ pub fn run(flags: Flags) -> Outcome {
     let Flags { channel, topic, door, .. } = flags;
     let own = &flags.connection.credentials;
     let publisher = publisher_at(&channel, &flags.bind).report_subscribers();
-    let mut publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
+    let mut publisher = flags.connection.configure(publisher);
     // Each burst waits for empty queues, so it fits the direct transport's bound in bytes.
     if engine.transport() == Transport::Libzmq {
         publisher = publisher.queue_records_max(QUEUE_RECORDS_MAX);

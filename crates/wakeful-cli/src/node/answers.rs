@@ -79,7 +79,7 @@ impl Answers {
         let ReplyError { error, token } = sent.err()?;
         match error {
             SendError::WouldBlock => return Some(token),
-            SendError::TooLarge { .. } | SendError::TooManyParts { .. } => {
+            SendError::TooLarge { .. } | SendError::TooManyParts { .. } | SendError::OutOfMemory => {
                 self.too_large += 1;
                 if let Err(refused) = outbox.decline(token, DeclineReason::InternalFailure) {
                     outbox.forget(refused.token);

@@ -266,6 +266,10 @@ pub struct SessionsFlags {
     /// A subprotocol of WebSocket to accept, such as Emscripten's `binary`. Repeat it for more.
     #[arg(long = "subprotocol", value_name = "NAME")]
     pub subprotocols: Vec<String>,
+    /// A site whose pages may connect, such as `https://game.example`, or `*` for all. Repeat it for more. Without it, only a listener on
+    /// loopback checks, and refuses the pages of other machines.
+    #[arg(long = "allow-origin", value_name = "ORIGIN")]
+    pub origins: Vec<String>,
     #[command(flatten)]
     pub common: CommonFlags,
 }

@@ -51,7 +51,7 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     if flags.common.no_shed_load {
         server = server.shed_load(false);
     }
-    server = own.protect(server, Server::keys, Server::secret);
+    server = flags.common.connection.configure(server);
     server = flags.door.allowed().fold(server, Server::allowed_keys);
     server = flags.door.advertise.clone().into_iter().fold(server, Server::advertised);
     let (bound, key) = (engine.serve(server)?, own.public());
@@ -72,7 +72,7 @@ fn connect(
     let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     let rid = flags.rid.map_or_else(|| Rid::unique("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
-    client = own.protect(client, Client::keys, Client::secret);
+    client = flags.common.connection.configure(client);
     client =
         flags.requests_per_member.map(u32::from).into_iter().fold(client, Client::requests_per_member_max);
     let targets = known(flags.connect, is_bridge, flags.common.seconds)?;
@@ -112,7 +112,7 @@ fn join(
     if flags.common.no_shed_load {
         options = options.shed_load(false);
     }
-    options = own.protect(options, MeshNode::keys, MeshNode::secret);
+    options = flags.common.connection.configure(options);
     options =
         flags.requests_per_member.map(u32::from).into_iter().fold(options, MeshNode::requests_per_member_max);
     options = flags.door.allowed().fold(options, MeshNode::allowed_keys);
@@ -154,7 +154,7 @@ fn join(
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let mut publisher = publisher_at(&flags.channel, &flags.bind);
-    publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
+    publisher = flags.common.connection.configure(publisher);
     publisher = flags.numbering.apply(publisher, Publisher::numbered, Publisher::classic);
     if flags.keep_latest {
         publisher = publisher.keep_latest();
@@ -192,7 +192,7 @@ fn subscribe(
     let targets =
         if flags.numbering.numbered || flags.once { targets.sticky() } else { targets.one_family() };
     let mut subscriber = Subscriber::new(flags.channel.clone());
-    subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    subscriber = flags.common.connection.configure(subscriber);
     subscriber = flags.numbering.apply(subscriber, Subscriber::numbered, Subscriber::classic);
     subscriber = flags.publisher_channel.into_iter().fold(subscriber, Subscriber::publisher_channel);
     if flags.keep_latest {
@@ -218,6 +218,9 @@ fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlag
     let listener =
         flags.sessions_per_address.into_iter().fold(listener, SessionListener::sessions_per_address_max);
     let listener = flags.subprotocols.iter().fold(listener, |listener, name| listener.subprotocol(name));
+    let listener =
+        flags.common.connection.message_bytes.into_iter().fold(listener, SessionListener::payload_bytes_max);
+    let listener = flags.origins.iter().fold(listener, |listener, origin| listener.allow_origin(origin));
     let listener = node.tls.settings()?.into_iter().fold(listener, SessionListener::tls);
     let endpoint = engine.listen_sessions(listener)?;
     listening(&mut node, flags.channel.as_str(), None, &endpoint, None, None);

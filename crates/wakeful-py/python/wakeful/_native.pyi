@@ -160,6 +160,7 @@ class _ListenerOptions(_Sessions, total=False):
     queue_budget_bytes: int
     input_budget_bytes: int
     subprotocols: str | Iterable[str]
+    allow_origins: str | Iterable[str]
     login_time_max: float
     idle_time_max: float
     proxy_protocol: bool

@@ -533,6 +533,8 @@ impl Inbox {
 
 impl w::Host for Inbox {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        // One copy waits here, and the other becomes Python's `bytes`.
+        let Some(event) = outbox.check_copies(event, 2) else { return };
         match event {
             Event::Message { peer, channel, parts, .. } => {
                 let ((origin, kind), copied) = (self.origin(peer, channel), Copied::of(parts));

@@ -54,3 +54,30 @@ pub unsafe fn setsockopt(_: c_int, _: c_int, _: c_int, _: *const std::ffi::c_voi
 pub unsafe fn getsockopt(_: c_int, _: c_int, _: c_int, _: *mut std::ffi::c_void, _: *mut socklen_t) -> c_int {
     -1
 }
+
+/// Fails, so that the engine looks for free descriptors with [`fcntl`].
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn poll(_: *mut pollfd, _: nfds_t, _: c_int) -> c_int {
+    -1
+}
+
+/// Answers `F_DUPFD_CLOEXEC`, which fails if the running node's process has no descriptor left.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn fcntl(_: c_int, _: c_int, least: c_int) -> c_int {
+    if std::simulated::is_scarce() { -1 } else { least }
+}
+
+/// Has no effect.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn close(_: c_int) -> c_int {
+    0
+}
