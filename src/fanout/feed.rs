@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use self::catching_up::CatchUp;
 use self::draining::Drain;
-pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition, TakeBack};
+pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition};
 use super::conflation::{Conflation, Record};
 use super::effects::{Context, Effect, Effects};
 use super::gaps::{Novelty, Topics};
@@ -140,6 +140,8 @@ pub(crate) struct Feed<R> {
     has_beacon: bool,
     /// Whether it has sent a classic record.
     has_record: bool,
+    /// Whether it has sent or dropped a record in an envelope without a sequence number.
+    has_unnumbered: bool,
     /// Whether the beacon's filter was left out, because the publisher greets, and the empty filter brings beacons anyway.
     lacks_beacon_filter: bool,
     /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
@@ -166,6 +168,7 @@ impl<R: Record> Feed<R> {
             format: Format::expected(Numbering::Off, settings.numbering),
             retains: None,
             has_record: false,
+            has_unnumbered: false,
             ignored: (WatchTime::START, 0),
             source: None,
             run: None,
@@ -382,9 +385,13 @@ impl<R: Record> Feed<R> {
                 }
             }
             Content::Unnumbered { count } => {
+                self.has_unnumbered = true;
                 return Step::Deliver(Batch { records: count, last: Batch::UNNUMBERED, is_copy: false });
             }
-            Content::Missed(records @ 1..) => report((Arc::default(), records)),
+            Content::Missed(records @ 1..) => {
+                self.has_unnumbered = true;
+                report((Arc::default(), records));
+            }
             // The announcement comes only once, and a drain may be taken back.
             Content::Counts { topic, counts } if self.format == Format::Agreed => {
                 if !counts.is_empty() {
@@ -488,6 +495,10 @@ impl<R: Record> Feed<R> {
             return None;
         }
         subscriber.claim_run(self.run?, self.path, now, is_up)
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.is_standby
     }
 
     pub(crate) fn stand_by(&mut self) {

@@ -80,7 +80,13 @@ impl<T> Default for Known<T> {
 impl<T> Known<T> {
     /// Returns about how much memory it takes.
     pub(super) fn bytes(&self) -> usize {
-        self.slots.bytes() + self.entries.len() * size_of::<Entry<T>>() + self.names.len()
+        /// What a list takes with its map entry and its two allocations.
+        const LIST_BYTES: usize = 110;
+        let lists = self.by_filter.len() + self.unwanted.len();
+        self.slots.bytes()
+            + self.entries.len() * size_of::<Entry<T>>()
+            + self.names.len()
+            + lists * LIST_BYTES
     }
 
     #[inline]

@@ -51,7 +51,7 @@ calls!(
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
     /// `Relocating`, `Draining` or `Error`. If a drain has cancelled the filters of a subscriber, it sets them again, and
-    /// reports what it has missed as gaps. On a classic connection it instead delivers its backlog, loses its publisher as
+    /// reports what it has missed as gaps. If it gets records without numbers, it instead delivers its backlog, loses its publisher as
     /// [`Closed`](crate::LostReason::Closed), and dials again.
     ///
     /// The connections that waited for the handlers become ready now, or in the next turn if no turn is
@@ -167,7 +167,7 @@ calls!(
     /// the host can go on publishing, and may keep the subscriber paused until it has room. `Drained` follows the last record,
     /// so a stage of a pipeline can [restart without loss](crate::manual::fanout#a-middle-stage). A publisher that
     /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), the subscriber
-    /// gets gaps for the topics that it knows, and dials a classic connection anew.
+    /// gets gaps for the topics that it knows, or dials anew if its records have no numbers.
     ///
     /// # Errors
     ///

@@ -29,9 +29,9 @@
 //! # Taking a drain back
 //!
 //! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
-//! it has then missed records, and must be told. The one sign that covers every record and format is a reconnect, so
-//! the feed finishes the drain, and dials anew. Only a `numbered` subscriber can rely on sequence numbers instead. It
-//! just sets its filters again.
+//! it has then missed records, and must be told. The feed sets its filters again at once, and the sequence numbers show the
+//! gaps. For records without numbers, the only sign is a reconnect. So a feed that has such records finishes the drain, and
+//! dials anew.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ use crate::fanout::conflation::Record;
 use crate::fanout::effects::{Context, Effect};
 use crate::fanout::subscription::Subscription;
 use crate::rotation::Watermark;
-use crate::wire::agreement::{Format, Numbering};
+use crate::wire::agreement::Format;
 use crate::wire::numbered::{ChangeId, Marker};
 
 /// A stream without markers has ended after this time without a record. With less, a hiccup of the network would end a drain before the
@@ -57,17 +57,8 @@ pub(super) struct Drain {
     watermark: Option<Watermark>,
     /// When the last record came, or the drain began.
     quiet_since: WatchTime,
-    /// Set if the host wants the stream back after the cancel, and that takes a new connection.
-    reconnect: Option<TakeBack>,
-}
-
-/// Why the host wants a stream back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum TakeBack {
-    /// It still drains, but has begun calls that may need the feed.
-    Calls,
-    /// It has resumed. A later drain thus owes it the records that were published since the cancel.
-    Resume,
+    /// Whether the host wants the stream back after the cancel, and that takes a new connection.
+    must_reconnect: bool,
 }
 
 /// The stages of a [`Drain`], in their order. It passes only one of the two that await the end.
@@ -104,8 +95,6 @@ pub(crate) enum StreamPosition {
     Delivered,
     /// The drain has cancelled the filters, and more records may have been due.
     Cancelled,
-    /// The host has resumed after the cancel, so records were due that this connection could not bring.
-    Behind,
     /// The filters were in force at a numbered publisher, which ends its stream with a notice.
     LiveNumbered,
     /// The filters were in force at a classic publisher, which can only end its stream by disconnecting.
@@ -114,7 +103,7 @@ pub(crate) enum StreamPosition {
 
 impl Drain {
     pub(super) fn done(now: WatchTime) -> Self {
-        Self { stage: Stage::Done, review_at: None, watermark: None, quiet_since: now, reconnect: None }
+        Self { stage: Stage::Done, review_at: None, watermark: None, quiet_since: now, must_reconnect: false }
     }
 
     /// Restarts the quiet time.
@@ -160,7 +149,7 @@ impl<R: Record> Feed<R> {
 
     /// Returns whether the drain is done, and the connection must end so that the host gets its stream back.
     pub(crate) fn must_reconnect(&self) -> bool {
-        self.is_delivered() && self.drain.as_ref().is_some_and(|drain| drain.reconnect.is_some())
+        self.is_delivered() && self.drain.as_ref().is_some_and(|drain| drain.must_reconnect)
     }
 
     /// Returns whether a whole frame has shown that the publisher exists.
@@ -182,9 +171,6 @@ impl<R: Record> Feed<R> {
     /// Returns how far the stream has come. `has_held` is as in a [`Review`].
     pub(crate) fn position(&self, has_held: bool) -> StreamPosition {
         match (self.stage(), self.run) {
-            _ if self.drain.as_ref().is_some_and(|it| it.reconnect == Some(TakeBack::Resume)) => {
-                StreamPosition::Behind
-            }
             (Some(Stage::Done), _) => StreamPosition::Delivered,
             // A connection that is half-closed stays in `Delivering` while its last records reach the host.
             (Some(Stage::Delivering), _) if !has_held && !self.has_latest() => StreamPosition::Delivered,
@@ -212,13 +198,11 @@ impl<R: Record> Feed<R> {
     }
 
     /// Takes the drain back, or makes the feed reconnect at its end. Returns whether that has changed anything.
-    pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>, why: TakeBack) -> bool {
+    pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>) -> bool {
         let was_cancelled = self.is_cancelled();
-        let Some(drain) = self.drain.as_mut().filter(|drain| drain.reconnect < Some(why)) else {
-            return false;
-        };
-        if was_cancelled && self.numbering != Numbering::Always {
-            drain.reconnect = Some(why);
+        let Some(drain) = self.drain.as_mut().filter(|drain| !drain.must_reconnect) else { return false };
+        if was_cancelled && (self.format == Format::Classic || self.has_unnumbered) {
+            drain.must_reconnect = true;
             self.schedule_review(cx, Some(cx.now));
             return true;
         }

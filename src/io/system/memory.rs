@@ -43,7 +43,7 @@ impl SealedFile {
     /// Accepts a file only if it is safe to map. The seal comes first, because the size means nothing without it.
     fn check(file: File) -> Option<Self> {
         // SAFETY: `F_GET_SEALS` takes no argument.
-        let seals = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) };
+        let seals = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS, 0) };
         if seals < 0 || seals & libc::F_SEAL_SHRINK == 0 {
             return None;
         }

@@ -128,7 +128,7 @@ fn the_event_waits_for_topics_that_were_dropped_during_the_replay() {
 fn a_filter_that_is_added_during_a_drain_is_reported_after_a_resume() {
     let (mut source, at) = retaining(publisher(true), 1 << 20);
     publish(&mut source, "u", "a");
-    let mut sink = subscribe(subscriber(true).numbered().report_caught_up(), &at);
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
     expect(&mut source, &mut sink, &["ready", "caught up"]);
     sink.engine.drain(sink.now + s(40)).unwrap();
     pass_all(&mut [&mut sink], ms(600), ms(100));

@@ -172,7 +172,7 @@ fn a_publisher_that_appears_after_the_drain_sends_no_record_and_does_not_count_t
 
 #[test]
 fn only_its_own_resume_ends_the_drain_and_a_gap_shows_what_was_missed() {
-    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true).numbered());
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
     publish(&mut source, "t", "first");
     sink.engine.drain_registration(&input(), None).unwrap();
     assert_eq!(drained(&mut source, &mut sink), (vec!["t=first".to_owned()], true));

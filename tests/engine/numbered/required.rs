@@ -62,7 +62,7 @@ fn a_plain_sub_counts() {
 #[test]
 fn a_draining_subscriber_counts_until_its_cancel_and_is_reported_until_it_disconnects() {
     let source = direct(publisher(true).require_subscribers(1).report_subscribers());
-    let (mut source, mut sink) = connect(source, subscriber(true).numbered());
+    let (mut source, mut sink) = connect(source, subscriber(true));
     pass_all(&mut [&mut sink, &mut source], ms(100), ms(100));
     assert!(matches!(source.events()[..], [OwnedEvent::Subscribers { count: 1, .. }]));
     sink.engine.drain(sink.now + s(40)).unwrap();

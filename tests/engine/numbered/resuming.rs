@@ -1,12 +1,13 @@
 //! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
 
-use wakeful::{HostState, OwnedEvent, Publisher, Registration, Subscriber, Target, Transport};
+use wakeful::{HostState, OwnedEvent, Pressure, Publisher, Registration, Target, Transport};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, transport};
+use wakeful_testkit::{Node, channel, ms, mute, pass_all, s, settle, transport};
 
 use super::stream_ends::{connect, direct, drain};
-use super::{broadcast, expect, pair, publish, publisher, story, subscriber};
+use super::{broadcast, expect, pair, publish, publisher, story, subscribe, subscriber};
 
 #[test]
 fn the_feed_of_a_relocating_subscriber_lasts_as_long_as_its_calls() {
@@ -112,48 +113,9 @@ fn one_that_resumes_after_its_cancel_gets_its_backlog_and_then_reconnects() {
     expect(&mut source, &mut sink, &["closed", "ready", "t=again"]);
 }
 
-/// No gap could show a missed record without a number, or a retained topic that was forgotten meanwhile.
-#[test]
-fn a_default_subscriber_that_resumes_after_its_cancel_reconnects_and_gets_its_gaps() {
-    transport::pin(Transport::Direct);
-    let (mut source, mut sink) = resumed(publisher(true), subscriber(true));
-    pass_all(&mut [&mut source, &mut sink], s(1), ms(50));
-    expect(&mut source, &mut sink, &["closed", "ready", "t missed 1"]);
-    publish(&mut source, "t", "again");
-    expect(&mut source, &mut sink, &["t=again"]);
-    let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
-    assert_eq!((drained.missed, drained.is_complete), (0, true));
-}
-
-#[test]
-fn a_drain_that_begins_before_that_reconnect_is_incomplete() {
-    transport::pin(Transport::Direct);
-    for is_own in [false, true] {
-        let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
-        sink.engine.drain(sink.now + s(40)).unwrap();
-        // The publisher does not turn, so its marker is still due at the resume.
-        pass_all(&mut [&mut sink], ms(300), ms(100));
-        sink.engine.resume().unwrap();
-        pass_all(&mut [&mut sink], ms(100), ms(100));
-        if is_own {
-            sink.engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
-        } else {
-            sink.engine.drain(sink.now + s(40)).unwrap();
-        }
-        pass_all(&mut [&mut source, &mut sink], s(2), ms(50));
-        let results = sink.events().into_iter().filter_map(|event| match event {
-            OwnedEvent::Drained { is_complete, .. } | OwnedEvent::Stopped { is_complete, .. } => {
-                Some(is_complete)
-            }
-            _ => None,
-        });
-        assert_eq!(results.collect::<Vec<_>>(), [false]);
-    }
-}
-
 /// Returns a publisher and its subscriber, which has taken back a drain that has skipped one record.
-fn resumed(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
-    let (mut source, mut sink) = connect(direct(publisher), subscriber);
+fn resumed(publisher: Publisher) -> (Node, Node) {
+    let (mut source, mut sink) = connect(direct(publisher), subscriber(true));
     publish(&mut source, "t", "before");
     expect(&mut source, &mut sink, &["t=before"]);
     sink.engine.drain(sink.now + s(40)).unwrap();
@@ -165,9 +127,60 @@ fn resumed(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
 }
 
 #[test]
+fn a_subscriber_that_resumes_with_a_backlog_has_its_filters_again_at_once() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true).backpressure());
+    let input = Registration::Subscriber(channel());
+    sink.engine.set_registration_pressure(&input, Pressure::Paused).unwrap();
+    publish(&mut source, "t", "backlog");
+    sink.engine.drain_registration(&input, None).unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(1), ms(100));
+    sink.engine.resume_registration(&input).unwrap();
+    pass_all(&mut [&mut source, &mut sink], ms(100), ms(100));
+    publish(&mut source, "t", "meanwhile");
+    sink.engine.set_registration_pressure(&input, Pressure::Running).unwrap();
+    expect(&mut source, &mut sink, &["t=backlog", "t=meanwhile"]);
+}
+
+#[test]
+fn one_that_has_had_a_record_without_a_number_reconnects_instead() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    let long = "t".repeat(300);
+    publish(&mut source, &long, "");
+    expect(&mut source, &mut sink, &[&format!("{long}=")]);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], ms(300), ms(100));
+    sink.engine.resume().unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(1), ms(50));
+    expect(&mut source, &mut sink, &["closed", "ready"]);
+}
+
+#[test]
+fn a_drain_right_after_the_end_of_the_active_connection_reports_what_the_standby_has_ignored() {
+    transport::pin(Transport::Direct);
+    let (mut source, at) = direct(publisher(true));
+    let (first, (_listener, silent)) = (Proxy::to(&at), mute());
+    let mut sink = subscribe(subscriber(true), &first.endpoint);
+    expect(&mut source, &mut sink, &["ready"]);
+    publish(&mut source, "t", "known");
+    expect(&mut source, &mut sink, &["t=known"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    first.freeze();
+    publish(&mut source, "t", "ignored");
+    settle(&mut [&mut source, &mut sink]);
+    first.leads_to(&silent);
+    first.tear();
+    first.thaw();
+    expect(&mut source, &mut sink, &["transport"]);
+    assert_eq!(drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source])).missed, 1);
+}
+
+#[test]
 fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipped() {
     for has_counts in [false, true] {
-        let (mut source, mut sink) = resumed(publisher(true).numbered(), subscriber(true).numbered());
+        let (mut source, mut sink) = resumed(publisher(true).numbered());
         settle(&mut [&mut sink, &mut source]);
         if has_counts {
             source.engine.send_beacon(&channel()).unwrap();
@@ -180,7 +193,7 @@ fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipp
 #[test]
 fn on_an_agreed_connection_a_second_drain_reports_at_once_what_the_first_has_skipped() {
     transport::pin(Transport::Direct);
-    let (mut source, mut sink) = resumed(publisher(true), subscriber(true).numbered());
+    let (mut source, mut sink) = resumed(publisher(true));
     let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
     assert_eq!((drained.missed, drained.is_complete), (1, true));
 }

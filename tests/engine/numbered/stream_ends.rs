@@ -369,9 +369,9 @@ fn a_publisher_that_never_sends_its_marker_gets_a_verdict_and_the_drain_is_incom
 }
 
 #[test]
-fn a_numbered_subscriber_that_resumes_has_its_filters_again_and_learns_what_it_has_missed() {
+fn a_subscriber_that_resumes_has_its_filters_again_and_learns_what_it_has_missed() {
     for (publisher, subscriber) in numbered_ends() {
-        let (mut source, mut sink) = connect(direct(publisher), subscriber.numbered());
+        let (mut source, mut sink) = connect(direct(publisher), subscriber);
         publish(&mut source, "t", "before");
         expect(&mut source, &mut sink, &["t=before"]);
         sink.engine.drain(sink.now + s(40)).unwrap();

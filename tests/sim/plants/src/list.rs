@@ -728,8 +728,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "place-kept-after-late-answer",
         file: "protocol/transfer/places.rs",
-        text: "|places| places.answer(correlation)",
-        by: "|places| !PLANTED && places.answer(correlation)",
+        text: "was_pending || places.answer(correlation)",
+        by: "was_pending || !PLANTED && places.answer(correlation)",
     },
     // A request that is never answered keeps its place.
     Plant {

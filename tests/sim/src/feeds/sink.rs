@@ -16,7 +16,6 @@ use crate::promises::Expected;
 use crate::run::draws::{below, between, one_in};
 use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
-use crate::setup::Numbering;
 
 const FILTERS: [&[u8]; 7] = [b"", b"a", b"ab", b"ac", b"ad", b"ae", b"b"];
 /// The least time from the start of a drain to its cancel.
@@ -62,8 +61,6 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
-    /// Whether it has lost its publisher while it served, and has not served with one again. No gap is due before that.
-    is_away: bool,
     /// Whether its subscriber has drained by itself, and completely.
     is_input_drained: bool,
     left_at: u64,
@@ -95,7 +92,6 @@ impl<'a> Sink<'a> {
             has_backpressure: one_in(2),
             has_publisher: false,
             has_resumed: false,
-            is_away: false,
             is_input_drained: false,
             left_at: 0,
             is_calling: false,
@@ -219,7 +215,7 @@ impl<'a> Sink<'a> {
     /// Checks that these many records of each topic were delivered or reported.
     fn check_accounts(&self, owed: [u64; TOPICS.len()], when: &str) {
         for (index, (topic, owed)) in self.topics.iter().zip(owed).enumerate() {
-            let seen = topic.seen.filter(|_| !topic.was_unwanted && !self.is_away).unwrap_or(owed);
+            let seen = topic.seen.filter(|_| !topic.was_unwanted).unwrap_or(owed);
             assert!(seen >= owed, "{when}, topic {index} has {seen} of {owed} records, and no gap");
         }
     }
@@ -253,18 +249,11 @@ impl Host for Sink<'_> {
                     *seen += missed;
                 }
             }
-            Event::PublisherReady { .. } => {
-                self.has_publisher = true;
-                self.is_away &= !matches!(self.life, Life::Serving { .. });
-            }
+            Event::PublisherReady { .. } => self.has_publisher = true,
             Event::PublisherLost { reason, .. } => {
                 assert!(!matches!(reason, LostReason::Silence(_)), "a healthy publisher is declared dead");
                 self.has_publisher = false;
-                let is_serving = matches!(self.life, Life::Serving { .. });
-                let reconnects = self.has_resumed && self.plan.ends.subscriber != Numbering::Numbered;
-                self.is_away |= is_serving && reconnects;
-                // After a reconnect, the publisher can stop before it hears the request for counts. `mixed` follows those times.
-                if reason == LostReason::Orderly && is_serving && !reconnects {
+                if reason == LostReason::Orderly && matches!(self.life, Life::Serving { .. }) {
                     self.check_accounts(self.ledger.borrow().accepted, "at the publisher's graceful close");
                 }
             }

@@ -7,7 +7,6 @@ use wakeful::{Engine, HostState, Registration};
 use super::{MILLI, Node};
 use crate::host::Drain;
 use crate::run::draws::{between, one_in};
-use crate::setup::Numbering;
 
 impl Node {
     /// Drains the engine, or lets it relocate. With a deadline, the engine stops after `within` at the latest, and
@@ -93,9 +92,8 @@ impl Node {
         };
         let has_resumed = self.call(now, resume).is_some() || self.engine.is_none();
         if has_resumed {
-            // Unless it is `numbered`, a subscriber shows by a reconnect that it has missed records.
-            let reconnects = matches!(registration, Some(Registration::Subscriber(_)))
-                && self.ends.subscriber != Numbering::Numbered;
+            // A classic subscriber shows by a reconnect that it has missed records.
+            let reconnects = matches!(registration, Some(Registration::Subscriber(_))) && !self.is_numbered;
             if std::mem::take(&mut self.is_preparing) || reconnects {
                 self.disturbed_at = now;
             }
