@@ -21,7 +21,7 @@ use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
 
 const CALLER: usize = 0;
-/// How long a request keeps its place after its caller has given up.
+/// How long after its caller has given up a request's place takes no trial, and the time between two trials.
 const ABANDONED_TIME: u64 = 15 * SECOND;
 /// Within this time, a record has arrived and has had its effect.
 const SLACK: u64 = 200 * MILLI;
@@ -52,6 +52,7 @@ impl Plan {
 struct Job {
     /// The caller's connection to the worker.
     connection: ConnectionId,
+    made_at: u64,
     /// When the caller got its outcome, and whether that was a time-out or a cancellation.
     ended: Option<(u64, bool)>,
     /// Whether the worker's host has it, or has forgotten it while its caller still waited.
@@ -75,6 +76,17 @@ impl Job {
             (true, true) => at + ABANDONED_TIME,
         };
         simulated::now() < until + SLACK
+    }
+
+    /// Returns whether the caller may still lack the answer to this request, which it has given up.
+    fn may_be_overdue(&self) -> bool {
+        self.ended.is_some_and(|(_, is_abandoned)| is_abandoned)
+            && (self.is_unanswered || simulated::now() < self.answered_at + SLACK)
+    }
+
+    /// Returns whether it is so recent that, if it was a trial, no other may follow yet.
+    fn may_hold_up_trial(&self) -> bool {
+        simulated::now() < self.made_at + ABANDONED_TIME + SLACK
     }
 }
 

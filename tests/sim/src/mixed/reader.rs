@@ -180,10 +180,10 @@ impl<'a> Reader<'a> {
             LostReason::Orderly => book.reports_gaps && stops_at.is_some(),
             LostReason::Transport => self.plan.has_resets || stops_at.is_some(),
             LostReason::Unregistered => matches!(self.life, Life::Unregistered),
-            // Unless it is numbered, a subscriber shows by a reconnect that a drain has skipped records.
+            // Only a reconnect can show that a drain has skipped records without numbers. In a dial, the format is still unknown.
             LostReason::Closed => {
-                (self.has_drained || self.has_resumed_in_dial)
-                    && self.plan.readers[self.index].0 != Numbering::Numbered
+                self.has_drained && (!book.reports_gaps || self.plan.has_long_topics)
+                    || self.has_resumed_in_dial
             }
             _ => book.must_fail,
         };

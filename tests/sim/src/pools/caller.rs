@@ -34,6 +34,7 @@ pub struct Caller<'a> {
     refused: BTreeSet<To>,
     retries: Vec<To>,
     acts_at: u64,
+    has_tried_members: bool,
     has_counted_places: bool,
 }
 
@@ -48,6 +49,7 @@ impl<'a> Caller<'a> {
             refused: BTreeSet::new(),
             retries: Vec::new(),
             acts_at: 0,
+            has_tried_members: false,
             has_counted_places: false,
         }
     }
@@ -76,7 +78,8 @@ impl<'a> Caller<'a> {
             }
         };
         let number = self.ledger.borrow().len();
-        let timeout = Duration::from_nanos(between(MILLI, if one_in(3) { 300 * MILLI } else { 5 * SECOND }));
+        let timeout = between(MILLI, if one_in(3) { 300 * MILLI } else { 5 * SECOND });
+        let timeout = Duration::from_nanos(if simulated::now() < CALM_AT { timeout } else { 5 * SECOND });
         let sent = engine.request(target, &[&(number as u64).to_be_bytes()], timeout);
         match sent {
             Ok(request) => {
@@ -87,6 +90,7 @@ impl<'a> Caller<'a> {
                 }
                 self.ledger.borrow_mut().push(Job {
                     connection,
+                    made_at: simulated::now(),
                     ended: None,
                     is_unanswered: false,
                     answered_at: 0,
@@ -105,7 +109,9 @@ impl<'a> Caller<'a> {
     fn check_refusals(&self, engine: &Engine) {
         let jobs = self.ledger.borrow();
         let taken = |connection| {
-            jobs.iter().filter(|job| job.connection == connection && job.may_have_place()).count()
+            let own = || jobs.iter().filter(|job| job.connection == connection);
+            let allows_trial = !own().any(Job::may_hold_up_trial);
+            own().filter(|job| job.may_have_place() || job.may_be_overdue() && !allows_trial).count()
         };
         let is_changing = self.workers.values().any(|(_, changed_at)| simulated::now() < changed_at + SLACK);
         let is_free = |worker: usize| {
@@ -128,13 +134,29 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Checks that each member has exactly its places.
-    fn count_places(&mut self, engine: &mut Engine) {
+    /// Makes requests to a member until one is refused. Returns how many it has taken.
+    fn fill(&mut self, engine: &mut Engine, worker: usize) -> usize {
+        assert!(!self.refused.contains(&To::Worker(worker)), "no `Writable` has come");
+        (0..=self.plan.limit).filter(|_| self.call(engine, To::Worker(worker)).is_ok()).count()
+    }
+
+    /// Gives each member that needs one a trial.
+    fn try_members(&mut self, engine: &mut Engine) {
         assert_eq!(self.refused, BTreeSet::new(), "no `Writable` has come");
         for worker in self.members() {
-            let accepted =
-                (0..=self.plan.limit).filter(|_| self.call(engine, To::Worker(worker)).is_ok()).count();
-            assert_eq!(accepted, self.plan.limit, "worker {worker} has the wrong number of places");
+            assert_ne!(self.fill(engine, worker), 0, "worker {worker} gets no trial");
+        }
+        (self.has_tried_members, self.acts_at) = (true, simulated::now() + SECOND);
+    }
+
+    /// Checks that each member has exactly its places.
+    fn count_places(&mut self, engine: &mut Engine) {
+        for worker in self.members() {
+            assert_eq!(
+                self.fill(engine, worker),
+                self.plan.limit,
+                "worker {worker} has the wrong number of places"
+            );
         }
         self.has_counted_places = true;
     }
@@ -154,7 +176,9 @@ impl<'a> Caller<'a> {
             if let Some(request) = request.filter(|_| one_in(8)) {
                 engine.cancel(*request);
             }
-        } else if now > CALM_AT + 10 * SECOND + 2 * ABANDONED_TIME && !self.has_counted_places {
+        } else if now > CALM_AT + 10 * SECOND + 2 * ABANDONED_TIME && !self.has_tried_members {
+            self.try_members(engine);
+        } else if self.has_tried_members && !self.has_counted_places {
             self.count_places(engine);
         }
     }

@@ -38,7 +38,7 @@ impl<'a> Worker<'a> {
         let job = &mut self.ledger.borrow_mut()[number];
         (job.is_unanswered, job.answered_at) = (false, simulated::now());
         match below(8) {
-            0 => {
+            0 if simulated::now() < CALM_AT => {
                 job.is_unanswered = engine.request_status(&token).is_some_and(|status| !status.is_expired());
                 engine.forget(token);
             }
@@ -67,7 +67,8 @@ impl Host for Worker<'_> {
             Event::Ready { peer } => self.caller = Some(peer.connection()),
             Event::Request { peer, token, parts, .. } => {
                 let number = number_in(parts.get(0).unwrap()).unwrap() as usize;
-                let time = if one_in(12) { between(SECOND, 25 * SECOND) } else { below(300 * MILLI) };
+                let is_long = one_in(12) && simulated::now() < CALM_AT;
+                let time = if is_long { between(SECOND, 25 * SECOND) } else { below(300 * MILLI) };
                 let connection = peer.connection();
                 self.held.push(Held {
                     number,
