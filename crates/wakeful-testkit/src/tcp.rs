@@ -73,7 +73,9 @@ fn will_send(attributes: &[u8]) -> Option<bool> {
     let info = &all.find(|it| half(it, 2) == Some(TCP_INFO))?[4..];
     let (segment, unacked, unsent, window) =
         (word(info, 16)?, word(info, 24)?, word(info, 144)?, word(info, 228)?);
-    Some(unsent > 0 && (unacked > 0 || window >= unsent.min(segment)))
+    // A full receiver can drop a segment that its window had allowed. TCP then repeats it until somebody reads.
+    let is_repeating = *info.get(4)? > 1;
+    Some(unsent > 0 && !is_repeating && (unacked > 0 || window >= unsent.min(segment)))
 }
 
 fn half(bytes: &[u8], at: usize) -> Option<u16> {
