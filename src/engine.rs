@@ -65,13 +65,14 @@ pub use builder::{EngineBuilder, OfferFlowControl, with_test_clock};
 ///
 /// | target | lines |
 /// |---|---|
-/// | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after a graceful close); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, the ceiling of its window limits it, or its record finds no memory (`Warn`); a stranger has sent garbage, stalled or failed in TLS, each at most once a minute for a listener (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
+/// | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after a graceful close); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, or the ceiling of its window limits it (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
 /// | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
 /// | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
 /// | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors, last records that a dropped engine has given up (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
-/// | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a stranger's misconduct, as above, or a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
+/// | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
 /// | `wakeful::record` | malformed records (`Debug`) |
 /// | `wakeful::plain` | a peer looks like a plain ZeroMQ socket, once for each registration and symptom (`Warn`) |
+/// | `wakeful::stranger` | a client has sent garbage, stalled or failed in TLS, each at most once a minute for a listener (`Warn`) |
 /// | `wakeful::hint` | a mistake of this host has done harm, with its remedy; once for each registration or engine (`Warn`) |
 /// | `wakeful::tls` | this host's certificate expires soon or has expired, or its files use an unsupported algorithm (`Warn`) |
 ///

@@ -423,7 +423,9 @@ pub enum SendError {
         parts: usize,
     },
     /// The record is larger than the peer accepts, or than the publisher's own limit.
-    #[error("the record has {bytes} bytes; `message_bytes_max` of the peer or the publisher is {bytes_max}")]
+    #[error(
+        "the record has {bytes} bytes, but the limit is {bytes_max}; raise `message_bytes_max` at the receiver, and in a feed at both ends"
+    )]
     TooLarge {
         /// The size of the header and the parts together.
         bytes: usize,

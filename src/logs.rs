@@ -75,13 +75,15 @@ pub(crate) enum About {
     Session,
     /// Peers that look like plain ZeroMQ sockets.
     Plain,
+    /// Connections that a listener closes in their handshake.
+    Stranger,
     /// This host's own certificates and authorities.
     Tls,
     /// Mistakes of the host that have done harm. Only a [`Hint`] writes these.
     Hint,
 }
 
-const ALL: [About; 9] = [
+const ALL: [About; 10] = [
     About::Connection,
     About::Intent,
     About::Topology,
@@ -89,6 +91,7 @@ const ALL: [About; 9] = [
     About::Record,
     About::Session,
     About::Plain,
+    About::Stranger,
     About::Tls,
     About::Hint,
 ];
@@ -103,6 +106,7 @@ impl About {
             Self::Record => "wakeful::record",
             Self::Session => "wakeful::session",
             Self::Plain => "wakeful::plain",
+            Self::Stranger => "wakeful::stranger",
             Self::Tls => "wakeful::tls",
             Self::Hint => "wakeful::hint",
         }

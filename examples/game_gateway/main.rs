@@ -30,8 +30,8 @@ use clap::Parser;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
     BindEndpoint, ChannelName, CloseReason, Codec, Completion, DeclineReason, EngineBuilder, Event, Host,
-    MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, Session, SessionEvent, SessionId,
-    SessionListener, Tls,
+    MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, SessionEvent, SessionId, SessionListener,
+    Tls,
 };
 
 use game::{Game, PLAYERS_MAX};

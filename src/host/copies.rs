@@ -26,13 +26,13 @@ impl Outbox<'_> {
         if bytes < CHECKED_FROM || has_room_for(bytes.saturating_mul(copies)) {
             return Some(event);
         }
-        self.lose(event)
+        self.lose(&event)
     }
 
     #[cold]
-    fn lose<'e>(&mut self, event: Event<'e>) -> Option<Event<'e>> {
+    fn lose<'e>(&mut self, event: &Event<'e>) -> Option<Event<'e>> {
         let core = &mut *self.core;
-        match event {
+        match *event {
             Event::Message { peer, .. } => out_of_memory::lose_message(core, peer.connection()),
             // The engine declines a request that the handler has not claimed.
             Event::Request { peer, .. } => out_of_memory::end(core, peer.connection().index()),

@@ -33,7 +33,7 @@ pub(crate) fn suspect(core: &mut Core, topology: TopologyIx, symptom: Symptom) {
     let what: &'static str = match symptom {
         Symptom::NoGreeting => "speaks ZeroMQ, but not wakeful's protocol",
         Symptom::WrongType => {
-            "has left the handshake, as a socket of another type or a port check does: check that no client dials a publisher, and no subscriber a server"
+            "has left the handshake, as a socket of another type, another protocol or a port check does: check that no client dials a publisher, and no subscriber a server"
         }
         Symptom::Silence => "speaks ZeroMQ, but stays silent, as a hung host does",
     };

@@ -25,29 +25,29 @@ pub(crate) enum Misconduct {
 #[cold]
 pub(crate) fn log(
     (logs, now): (&mut Logs, ClockTime),
-    (about, name): (About, &(impl Anonymous + Display)),
+    name: &(impl Anonymous + Display),
     lines: &mut StrangerLines,
     what: Misconduct,
 ) {
     let next_at = match what {
-        Misconduct::Garbage(_) => &mut lines.garbage_at,
-        Misconduct::Stall => &mut lines.stall_at,
-        Misconduct::Tls(_) => &mut lines.tls_at,
+        Misconduct::Garbage(_) => &mut lines.garbage,
+        Misconduct::Stall => &mut lines.stall,
+        Misconduct::Tls(_) => &mut lines.tls,
     };
     if now < *next_at {
         return;
     }
     *next_at = now.plus(LINES_APART);
-    let mut warn = |line: Line<'_>| logs.line(now, about, Level::Warn, line);
+    let mut warn = |line: Line<'_>| logs.line(now, About::Stranger, Level::Warn, line);
     match what {
         Misconduct::Garbage(protocol) => {
             warn(anonymous!("{}: a connection is closed, because it does not speak {}", name, protocol));
         }
         Misconduct::Stall => {
-            warn(anonymous!("{}: a connection is closed, because it has stalled in its handshake", name))
+            warn(anonymous!("{}: a connection is closed, because it has stalled in its handshake", name));
         }
         Misconduct::Tls(failure) => {
-            warn(anonymous!("{}: an accepted connection fails: {}", name, Failure::Tls(failure)))
+            warn(anonymous!("{}: an accepted connection fails: {}", name, Failure::Tls(failure)));
         }
     }
 }

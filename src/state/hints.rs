@@ -10,6 +10,7 @@ pub(crate) struct RegistrationHints {
     pub(crate) greeting: Hint,
     pub(crate) shedding: Hint,
     pub(crate) busy_pool: Hint,
+    pub(crate) no_memory: Hint,
     pub(crate) overload: Hint,
     /// Rises with each late reply, and falls with each timely one.
     pub(crate) overload_score: u64,
@@ -32,7 +33,7 @@ pub(crate) struct LoopHints {
 /// When a listener may next log each kind of a stranger's misconduct (`protocol/strangers.rs`).
 #[derive(Debug, Default)]
 pub(crate) struct StrangerLines {
-    pub(crate) garbage_at: ClockTime,
-    pub(crate) stall_at: ClockTime,
-    pub(crate) tls_at: ClockTime,
+    pub(crate) garbage: ClockTime,
+    pub(crate) stall: ClockTime,
+    pub(crate) tls: ClockTime,
 }

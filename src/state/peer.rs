@@ -375,7 +375,7 @@ impl fmt::Display for LostReason {
             Self::Orderly => "the peer stopped",
             Self::Transport => "the transport ended",
             Self::Silence(silence) => return silence.fmt(f),
-            Self::Protocol => "the peer broke the protocol",
+            Self::Protocol => "the peer broke the protocol, or exceeded `message_bytes_max`",
             Self::Rejected(reason) => return write!(f, "the peer rejected the connection: {reason}"),
             Self::NeverReady => "admitted, but not ready in time",
             Self::Unverified => "the peer does not match this host's descriptor",

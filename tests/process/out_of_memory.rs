@@ -41,7 +41,7 @@ fn receive_without_memory(receiver: &mut Node, sender: &mut Node) -> Vec<OwnedEv
             let _ = sender.turn();
             let mut host = |event: Event<'_>, outbox: &mut Outbox<'_>| match event {
                 Event::Lost { reason, .. } | Event::PublisherLost { reason, .. } => {
-                    is_closed = reason == LostReason::Closed
+                    is_closed = reason == LostReason::Closed;
                 }
                 _ => short_of_memory(|| inbox.on_event(event, outbox)),
             };
@@ -109,7 +109,7 @@ fn a_record_that_cannot_be_queued_is_refused_and_one_that_cannot_be_assembled_en
         assert_eq!(short_of_memory(|| client.engine.send(&channel(), &[large])), Err(SendError::OutOfMemory));
         client.engine.send(&channel(), &[large]).unwrap();
         short_of_memory(|| {
-            until(&mut [&mut server, &mut client], "the loss", |nodes| !nodes[0].inbox.events.is_empty())
+            until(&mut [&mut server, &mut client], "the loss", |nodes| !nodes[0].inbox.events.is_empty());
         });
         assert!(matches!(server.events()[..], [OwnedEvent::Lost { reason: LostReason::Closed, .. }]));
     });

@@ -51,7 +51,7 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
     FAILS(add([](auto& end) { end.secret = ""; }), INVALID, "secret: ");
     FAILS(add([](auto& end) { end.public_key = "short"; }), INVALID, "public_key: ");
     FAILS(add([](auto& end) { end.allowed_count = 1; }), NULL, "allowed");
-    FAILS(add([](auto& end) { end.flags = 1 << 20; }), INVALID, "unknown flag");
+    FAILS(add([](auto& end) { end.flags = 1 << 30; }), INVALID, "unknown flag");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_NUMBERED; }), INVALID, "does not take");
     FAILS(add([](auto& end) { end.role = WAKEFUL_SESSION_LISTENER, end.rid = {}, end.secret = "s"; }), INVALID,
           "secret: this role");

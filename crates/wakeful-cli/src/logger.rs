@@ -9,6 +9,7 @@ use crate::output::say;
 pub const CERTIFICATES: &str = "wakeful::tls";
 pub const HINTS: &str = "wakeful::hint";
 pub const PLAIN_PEERS: &str = "wakeful::plain";
+pub const STRANGERS: &str = "wakeful::stranger";
 
 /// The advice of the engine's hints and errors, and what a user of the command can do instead.
 const ADVICE: &[(&str, &str)] = &[

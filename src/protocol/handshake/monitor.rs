@@ -270,11 +270,6 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
 
 fn log_stranger(core: &mut Core, socket: SocketIx, what: Misconduct) {
     if let Some(Topology { name, hints, .. }) = core.topologies.listening_on_mut(socket) {
-        strangers::log(
-            (&mut core.logs, core.watch.moment().now),
-            (About::Connection, name),
-            &mut hints.strangers,
-            what,
-        );
+        strangers::log((&mut core.logs, core.watch.moment().now), name, &mut hints.strangers, what);
     }
 }

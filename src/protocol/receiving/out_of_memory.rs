@@ -1,7 +1,7 @@
 //! Ends a connection whose record has found no memory, in the engine or in the host's copy of it. Later records must not pass the lost one
 //! unnoticed, so the connection cannot go on.
 
-use crate::logs::{About, Level, anonymous};
+use crate::logs::anonymous;
 use crate::protocol::fanout::feeds::with_feed;
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::confirmation;
@@ -16,15 +16,11 @@ use crate::state::peer::{ConnectionId, LostReason};
 pub(crate) fn end(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let (topology, is_own) = (connection.topology, matches!(connection.side, Side::Loopback));
-    let name = core.topologies.get(topology).name.clone();
-    core.log(
-        About::Connection,
-        Level::Warn,
-        anonymous!(
-            "{}: there is no memory for a peer's record, so its connection ends; lower `message_bytes_max`",
-            name
-        ),
-    );
+    let registration = core.topologies.get(topology);
+    registration.hints.no_memory.give(anonymous!(
+        "{}: there is no memory for a peer's record, so its connection ends; lower `message_bytes_max`",
+        registration.name
+    ));
     core.end_wait_in(topology, WaitEnd::MessageRefused);
     if !is_own {
         lifecycle::end_locally(core, index, LostReason::Closed);

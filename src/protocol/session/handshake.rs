@@ -137,12 +137,7 @@ fn count_tls_failure(core: &mut Core, key: Key, failure: TlsFailure) {
 /// Logs why the listener with this key closes a connection.
 fn log_stranger(core: &mut Core, key: Key, what: Misconduct) {
     if let Group { role: Role::Listener(port), channel, .. } = &mut core.sessions.groups[key.index()] {
-        strangers::log(
-            (&mut core.logs, core.watch.moment().now),
-            (About::Session, channel),
-            &mut port.strangers,
-            what,
-        );
+        strangers::log((&mut core.logs, core.watch.moment().now), channel, &mut port.strangers, what);
     }
 }
 
@@ -294,7 +289,7 @@ fn admit_origin(core: &mut Core, key: Key, upgrade: &Upgrade<'_>) -> bool {
     }
     let channel = &group.channel;
     port.origin_hint.give(anonymous!(
-        "sessions {}: a web page is refused for its origin; if its site is yours, add it with `allow_origin`",
+        "sessions {}: a web page is refused for its origin; if its site is yours, add it with `allow_origin`, where * means all",
         channel
     ));
     let now = core.watch.moment().now;

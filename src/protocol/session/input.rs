@@ -21,9 +21,10 @@ use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::collections::slots::{Key, Slots};
 use crate::io::Inbound;
+use crate::logs::anonymous;
 use crate::rotation::Rotation;
 use crate::state::Core;
-use crate::state::sessions::{Group, InputEnd, Port, READ_BYTES, SessionLink, Sessions, Stage};
+use crate::state::sessions::{Group, InputEnd, Port, READ_BYTES, Role, SessionLink, Sessions, Stage};
 use crate::wire::session;
 
 /// A session with held requests is read until it has buffered this much, to find the pings and pongs behind them. A
@@ -89,9 +90,15 @@ pub(crate) fn update_reservation(core: &mut Core, key: Key, consumed: usize) {
     let Sessions { links, groups, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return };
     let Some(budget) = link.limits.input_budget_bytes else { return };
-    let Some(port) = groups.get_mut(link.group).and_then(Group::port) else { return };
+    let Some(Group { role: Role::Listener(port), channel, .. }) = groups.get_mut(link.group) else { return };
     release_or_enqueue(port, link, key.index(), consumed);
     grant_reservations(port, budget, links, &mut core.rotation);
+    if port.oldest.first().is_some() {
+        port.input_hint.give(anonymous!(
+            "sessions {}: a packet waits, because unfinished ones fill `input_budget_bytes`",
+            channel
+        ));
+    }
 }
 
 /// Releases the memory that a link no longer needs. If it needs more than it has, lists it among the waiters.

@@ -104,7 +104,7 @@ macro_rules! common_settings {
             /// [`TOPICS_MAX`](crate::TOPICS_MAX). Each topic adds 8 bytes to every beacon (its heartbeat).
             ///
             /// A numbered subscriber fails with [`Failure::NotNumbered`](crate::Failure::NotNumbered) at a publisher
-            /// that sends it no numbers. After a reconnect, it gets only the [retained](Publisher::retain_latest)
+            /// that sends it no numbers. After a reconnect, it gets only the [retained](crate::Publisher::retain_latest)
             /// records that it lacks.
             #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {

@@ -66,7 +66,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///
 /// A complete drain means that the subscribers' engines have read the records, not that their applications have handled them. An
 /// engine reads many small records at once, and loses them if it is then killed, stopped or dropped. So a subscriber should
-/// end by [a drain of its own](Subscriber#closing), or wait for `PublisherLost`.
+/// end by [a drain of its own](crate::Subscriber#closing), or wait for `PublisherLost`.
 ///
 /// The direct transport counts what was lost. The counts are final once [`Engine::sockets`](crate::Engine::sockets)
 /// shows no open socket:
@@ -170,7 +170,7 @@ impl Publisher {
     /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
     /// Subscribers are not told that a topic is forgotten.
     ///
-    /// The guarantee ends at the subscriber's engine. In tokio and Python, set [`keep_latest`](Subscriber::keep_latest) on the
+    /// The guarantee ends at the subscriber's engine. In tokio and Python, set [`keep_latest`](crate::Subscriber::keep_latest) on the
     /// subscriber, so that their queues need room for only one record of each topic. If you publish faster than the link can carry, a
     /// replay can take many seconds, unless the publisher has `keep_latest` too.
     ///
@@ -181,7 +181,7 @@ impl Publisher {
     /// The records for one filter come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay
     /// is sent or counted like any queued record. That takes one step over the topics of each subscriber whose replay
     /// is not over. After a reconnect, a subscriber gets them all again, even if a `Gap` has counted them. A
-    /// [numbered](Subscriber::numbered) one gets only those that it lacks. Removing a filter and adding it
+    /// [numbered](crate::Subscriber::numbered) one gets only those that it lacks. Removing a filter and adding it
     /// again repeats its retained records.
     ///
     /// If you dial a publisher at two addresses, the second connection takes over after 6 s of silence on the

@@ -133,7 +133,7 @@ impl Subscriber {
         self
     }
 
-    /// Asks for [`Event::CaughtUp`](crate::Event::CaughtUp), which follows the last [retained](Publisher::retain_latest) record of a
+    /// Asks for [`Event::CaughtUp`](crate::Event::CaughtUp), which follows the last [retained](crate::Publisher::retain_latest) record of a
     /// connect or of an added filter. It also proves that the publisher has the filter, even if that publisher retains nothing.
     /// A [`classic`](Self::classic) subscriber cannot have it, and one on libzmq must be [`numbered`](Self::numbered).
     ///

@@ -174,6 +174,7 @@ pub(crate) struct Port {
     pub(crate) strangers: StrangerLines,
     /// The sum of the links' reservations from the input budget. `protocol/session/input.rs` explains that budget.
     pub(crate) input_memory: u64,
+    pub(crate) input_hint: Hint,
     /// The links that wait for a reservation, ordered by the bytes that they want and then by ticket. A link whose
     /// connection has ended counts as wanting 0 bytes, unless it holds a request.
     pub(crate) smallest: TimerHeap<(usize, u64)>,
@@ -198,6 +199,7 @@ impl Port {
             origin_hint: Hint::default(),
             strangers: StrangerLines::default(),
             input_memory: 0,
+            input_hint: Hint::default(),
             smallest: TimerHeap::new(),
             oldest: TimerHeap::new(),
             next_ticket: 0,

@@ -88,7 +88,9 @@ fn a_batch_that_was_cancelled_gets_no_later_burst_declined() {
     };
     let batch = burst(&mut near);
     (0..50).for_each(|_| serve_one(&mut near, &mut far, ms(100)));
-    batch.into_iter().for_each(|request| _ = near.engine.cancel(request));
+    for request in batch {
+        _ = near.engine.cancel(request);
+    }
     (0..250).for_each(|_| serve_one(&mut near, &mut far, ms(100)));
     near.events();
     burst(&mut near);

@@ -18,7 +18,7 @@ use wakeful_testkit::{any, channel, in_real_time, ms, rid, transport};
 
 use super::call::{Call, command, numbers, patiently, refuses, times_out};
 use super::keys::File;
-use super::process::{Node, text};
+use super::process::{Node, binary, text};
 
 fn to(at: &str) -> String {
     format!(
@@ -299,6 +299,22 @@ fn a_registry_file_of_3_mb_is_read_within_50_mb() {
         .arg(ping.get_program())
         .args(ping.get_args());
     Call::spawn(limited.stderr(std::process::Stdio::piped())).fails(1, "not ready; ipc://nowhere");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_without_memory_for_a_line_ends_only_that_connection() {
+    let mut limited = std::process::Command::new("sh");
+    limited.args(["-c", r#"ulimit -d 100000 && exec "$0" "$@""#]).arg(binary());
+    let mut server = Node::run(
+        limited.args("server --channel orders --bind tcp://127.0.0.1:0 --transport direct".split(' ')),
+    );
+    let at = text(&server.next("listening")["endpoint"]);
+    let lost = Call::start(&format!("send {} --file -", to(&at)), &vec![0; 16 << 20]).end();
+    assert_eq!(lost.status.code(), Some(1));
+    assert!(server.complaint().contains("no memory for a peer's record"));
+    Call::start(&format!("send {} small", to(&at)), b"").succeeds();
+    assert_eq!(server.next("message")["parts"], json!(["small"]));
 }
 
 #[test]

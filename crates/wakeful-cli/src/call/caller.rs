@@ -82,6 +82,8 @@ pub struct Caller<'a> {
     pub troubles: BTreeMap<String, String>,
     /// Whether a request has ended with its connection, and the event with the reason is still to come.
     awaits_reason: bool,
+    /// How many copies the command makes of an event's record.
+    pub copies: fn(&Event<'_>) -> usize,
     timeout: Timeout,
     /// The first wait takes this off its time-out.
     pub look_up_time: Duration,
@@ -153,6 +155,7 @@ impl<'a> Caller<'a> {
             registry: registry.unwrap_or_default(),
             troubles,
             awaits_reason: false,
+            copies: |_| 0,
             timeout: flags.timeout,
             look_up_time,
         })
@@ -166,12 +169,14 @@ impl<'a> Caller<'a> {
     }
 
     pub fn turn(&mut self, mut handler: impl FnMut(&Event<'_>)) -> Outcome {
-        let Self { engine, route, registry, names, troubles, awaits_reason, .. } = self;
+        let Self { engine, route, registry, names, troubles, awaits_reason, copies, .. } = self;
         if let Some(names) = names {
             names.apply(engine);
         }
         troubles.extend(registry.apply(engine).into_iter().map(|(_, text)| ("registry".to_owned(), text)));
-        let mut host = host_fn(|event, _| {
+        let mut host = host_fn(|event, outbox| {
+            let copies = copies(&event);
+            let Some(event) = outbox.check_copies(event, copies) else { return };
             match event {
                 Event::Session(SessionEvent::Opened { session, .. }) => {
                     route.sessions.push(session.id());

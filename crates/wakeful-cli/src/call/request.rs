@@ -120,6 +120,7 @@ pub fn run(flags: &Flags) -> Outcome {
     let mut records = Records::open(&flags.payload)?;
     let mut caller = Caller::dial(flags.responder.remote(), &flags.dial)?;
     let is_terminal = io::stdout().is_terminal();
+    caller.copies = if flags.json || is_terminal { lines::copies_for_line } else { |_| 1 };
     let mut open = Open {
         flags,
         is_terminal,

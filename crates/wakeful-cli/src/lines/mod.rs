@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wakeful::{Peer, PublisherInfo, Session};
+use wakeful::{Completion, Event, Peer, PublisherInfo, Session};
 
 use crate::output;
 use crate::text::{is_unsafe, printable};
@@ -116,6 +116,27 @@ impl Lines {
 #[derive(Serialize)]
 #[rustfmt::skip]
 struct Stamped<'a> { at_ms: u64, #[serde(flatten)] about: Option<About<'a>>, #[serde(flatten)] line: Line<'a> }
+
+/// Returns how many copies of the event's record it can take to build its line. Four texts exist at once, and one of them grows by doubling.
+pub fn copies_for_line(event: &Event<'_>) -> usize {
+    let (Event::Message { parts, .. }
+    | Event::Request { parts, .. }
+    | Event::Published { parts, .. }
+    | Event::Completed { outcome: Completion::Reply(parts), .. }) = event
+    else {
+        return 0;
+    };
+    let escaped_bytes = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' => 2,
+        b' '..=b'~' => 1,
+        0x80.. => 3,
+        _ => 6,
+    };
+    let bytes: usize = parts.iter().map(<[u8]>::len).sum();
+    let text_bytes: usize = parts.iter().flatten().map(escaped_bytes).sum();
+    let base64_bytes = if parts.iter().all(|part| str::from_utf8(part).is_ok()) { 0 } else { bytes / 3 * 4 };
+    (5 * (text_bytes + base64_bytes)).div_ceil(bytes.max(1))
+}
 
 /// Returns the value as a line with sorted keys. JSON itself escapes only the characters below U+0020.
 pub fn written(value: &impl Serialize) -> String {

@@ -11,7 +11,7 @@ use wakeful::{
 use crate::bridge::Bridge;
 use crate::lines::objects::{self, Certificate, FANOUT, Snapshot, Topic, ms};
 use crate::lines::words::{capital, failed, lost};
-use crate::lines::{Line, Lines};
+use crate::lines::{Line, Lines, copies_for_line};
 use crate::logger::with_flags;
 use crate::node::answers::Answers;
 use crate::node::files::Files;
@@ -299,6 +299,12 @@ fn advise(endpoint: &Endpoint, failure: Failure, is_subscriber: bool) {
 
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        let copies = match (&self.bridge, self.lines.is_quiet) {
+            (Some(_), _) => 2,
+            (None, true) => 0,
+            (None, false) => copies_for_line(&event),
+        };
+        let Some(event) = outbox.check_copies(event, copies) else { return };
         if let Some(once) = &mut self.once {
             once.look_at(&event);
         }

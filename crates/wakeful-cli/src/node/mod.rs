@@ -25,7 +25,7 @@ use wakeful::Engine;
 use crate::bridge::Bridge;
 use crate::input::{self, Command};
 use crate::lines::Line;
-use crate::logger::{CERTIFICATES, HINTS, Logger, PLAIN_PEERS};
+use crate::logger::{CERTIFICATES, HINTS, Logger, PLAIN_PEERS, STRANGERS};
 use crate::signals;
 use files::Files;
 use flags::{CommonFlags, Role};
@@ -39,7 +39,7 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     if role.common().verbose {
         &Logger::Verbose
     } else {
-        &Logger::Warnings(&[CERTIFICATES, HINTS, PLAIN_PEERS])
+        &Logger::Warnings(&[CERTIFICATES, HINTS, PLAIN_PEERS, STRANGERS])
     }
     .install();
     let files = Files::of(&role)?;
