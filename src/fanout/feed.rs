@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use self::catching_up::CatchUp;
 use self::draining::Drain;
-pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition};
+pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition, TakeBack};
 use super::conflation::{Conflation, Record};
 use super::effects::{Context, Effect, Effects};
 use super::gaps::{Novelty, Topics};
@@ -497,8 +497,9 @@ impl<R: Record> Feed<R> {
         subscriber.claim_run(self.run?, self.path, now, is_up)
     }
 
-    pub(crate) fn is_standby(&self) -> bool {
-        self.is_standby
+    /// Returns the path of the active feed, if this one is a standby.
+    pub(crate) fn stands_by_for(&self, subscriber: &Subscription) -> Option<Path> {
+        subscriber.path_of(self.run.filter(|_| self.is_standby)?)
     }
 
     pub(crate) fn stand_by(&mut self) {

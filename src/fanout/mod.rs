@@ -64,7 +64,7 @@ pub(crate) use self::by_topic::ByTopic;
 pub(crate) use self::conflation::{Conflation, LatestBound, Place, Record};
 pub(crate) use self::effects::{Context, Effect, Effects};
 pub(crate) use self::feed::{
-    Batch, Fault, Feed, Frame, FrameKind, Pause, Review, STREAM_QUIET, Step, StreamPosition,
+    Batch, Fault, Feed, Frame, FrameKind, Pause, Review, STREAM_QUIET, Step, StreamPosition, TakeBack,
 };
 pub(crate) use self::gaps::Gap;
 pub(crate) use self::losses::{Loss, emit_losses};

@@ -191,7 +191,7 @@ fn request(
         picked.queue.note_timed_request(now);
     }
     if is_trial && sent.is_ok() {
-        places::begin_trial(core, connection, request);
+        places::begin_trial(core, connection);
     }
     sent.map(|()| request)
 }

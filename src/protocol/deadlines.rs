@@ -54,7 +54,7 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
         connection.calls.given_up += u32::from(entry.has_timed_out() || !is_withdrawn);
     }
     if is_withdrawn {
-        places::withdraw(core, index, request);
+        places::withdraw(core, index);
     } else {
         queue_cancel(core, index, entry);
         places::abandon(core, index, request);

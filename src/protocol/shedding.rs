@@ -80,7 +80,9 @@ pub(super) fn note_given_up(
     request: GivenUp,
     now: ClockTime,
 ) {
-    if let Some((_, timeout)) = deadlines.last_waited.filter(|(record, _)| *record == request.record()) {
+    let Some((last, timeout)) = deadlines.last_waited else { return };
+    // Many cancellations can cross their answers, and all count. One time-out is evidence by itself, so it must be known to have waited.
+    if request.record() == last || request.record() < last && !request.has_timed_out() {
         topology.overload.note_end(caller_of(request), timeout, now);
     }
 }

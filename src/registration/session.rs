@@ -28,6 +28,8 @@ const DEFAULTS: Limits = Limits {
     queue_bytes_max: 256 << 10,
     queue_budget_bytes: None,
     input_budget_bytes: None,
+    // All sessions together then take the default budget once more, and no client can hold up the ordinary packets of another.
+    unreserved_bytes: 16 << 10,
     unsent_bytes_max: None,
     bytes_per_second_min: 32 << 10,
     sessions_max: 16_384,
@@ -157,16 +159,16 @@ impl SessionListener {
     /// Sets the memory for the input of all sessions together. Default 256 MiB, or 64 times `payload_bytes_max` if that is more. It must
     /// be at least 256 KiB and four times `payload_bytes_max`, and at most 1 TiB.
     ///
-    /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
+    /// A frame above 16 KiB, or above 1 KiB if you set this, must reserve its whole length before the engine reads the rest of it. If there is no
     /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. Smaller
     /// frames go first, but only one budget of them can overtake a waiting frame. A client that stops in the middle of a frame
     /// keeps its reservation until it is closed as silent, or at [`frame_time_max`](Self::frame_time_max). So whenever
     /// such clients fill the budget, the others wait that long.
     ///
-    /// The budget excludes 1 KiB for each session, the last frame of a session that has ended, HTTP upgrade
+    /// The budget excludes that much for each session, the last frame of a session that has ended, HTTP upgrade
     /// requests and TLS buffers. `input_memory` in a snapshot shows how much is reserved.
     pub fn input_budget_bytes(mut self, bytes: u64) -> Self {
-        self.limits.input_budget_bytes = Some(bytes);
+        (self.limits.input_budget_bytes, self.limits.unreserved_bytes) = (Some(bytes), 1 << 10);
         self
     }
 

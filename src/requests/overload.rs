@@ -14,7 +14,7 @@
 //! declines the bursts of a healthy server, and with three quarters a slow handler gives only late answers.
 //!
 //! A caller can also be less patient than its time-out says, and cancel or leave. But callers do that for many reasons, so it is evidence
-//! only in a [`Backlog`] that outlasts any healthy burst, and in which they give up most requests.
+//! only in a [`Backlog`] that outlasts any healthy burst, and in which they give up over a quarter of the requests.
 //!
 //! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
 //! patient one declined.
@@ -27,9 +27,9 @@ const QUIET_TIMEOUTS: u64 = 2;
 /// Shedding also ends after this many time-outs in all. Otherwise one stall would make a server shed for ever, if a caller replaces
 /// each declined request at once. With fewer, a lasting overload would more often pass through a time of long waits.
 const SHEDDING_TIMEOUTS_MAX: u64 = 16;
-/// Cancelled requests must be the majority for this part of their time-out. With a shorter time, one batch of cancellations would pass
-/// for overload. With a longer one, each overload would begin with more answers that nobody waits for.
-const CANCELLING_DIVISOR: u64 = 8;
+/// Callers must cancel more than one in so many requests of a backlog. With more, a busy server would shed for the occasional cancellation.
+/// With fewer, it would waste more of its time on answers that nobody waits for.
+const CANCELLED_DIVISOR: u32 = 4;
 
 /// The wait of one request.
 #[derive(Debug, Clone, Copy)]
@@ -62,33 +62,32 @@ impl Wait {
 /// An unbroken series of long waits: each request had arrived when the one before it was checked.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// The checks of its first and its latest request.
-    since: ClockTime,
+    /// The check of its latest request.
     last: ClockTime,
-    /// By how many the cancelled requests outnumber the others, counted from `cancelled_since`.
-    cancelled_lead: u32,
-    cancelled_since: ClockTime,
+    /// Its requests, and those of them that were cancelled. Both are halved in each half of a time-out, so that they follow the present.
+    requests: u32,
+    cancelled: u32,
+    counted_since: ClockTime,
+    /// Whether they have been halved. The long waits of a healthy burst end sooner: they lie between one and three quarters of its time-out.
+    is_lasting: bool,
 }
 
 impl Backlog {
     fn note_long_wait(&mut self, wait: Wait, now: ClockTime) {
         if wait.arrived > self.last {
-            *self = Self { since: now, ..Self::default() };
+            *self = Self { counted_since: now, ..Self::default() };
+        } else if now.nanos_since(self.counted_since) > wait.timeout / 2 {
+            (self.requests, self.cancelled) = (self.requests / 2, self.cancelled / 2);
+            (self.counted_since, self.is_lasting) = (now, true);
         }
         self.last = now;
-        self.cancelled_lead = self.cancelled_lead.saturating_sub((!wait.was_long).into());
+        self.requests = self.requests.saturating_add((!wait.was_long).into());
     }
 
     /// Notes that one of its requests was cancelled. Returns whether that is evidence of overload.
-    fn note_cancelled(&mut self, timeout: u64) -> bool {
-        if self.cancelled_lead == 0 {
-            self.cancelled_since = self.last;
-        }
-        // This also takes back what the request has counted as one of the others.
-        self.cancelled_lead = self.cancelled_lead.saturating_add(2);
-        // The long waits of a healthy burst lie between one and three quarters of its time-out.
-        self.last.nanos_since(self.since) > timeout / 2
-            && self.last.nanos_since(self.cancelled_since) > timeout / CANCELLING_DIVISOR
+    fn note_cancelled(&mut self) -> bool {
+        self.cancelled = self.cancelled.saturating_add(1);
+        self.is_lasting && self.cancelled > self.requests / CANCELLED_DIVISOR
     }
 }
 
@@ -131,7 +130,7 @@ impl Overload {
         let is_evidence = match caller {
             Caller::Waits => false,
             Caller::TimedOut => true,
-            Caller::Cancelled => self.backlog.note_cancelled(timeout),
+            Caller::Cancelled => self.backlog.note_cancelled(),
         };
         if is_evidence {
             self.note_evidence(timeout, now);
@@ -294,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_backlog_is_shed_only_if_its_callers_keep_cancelling_most_of_it() {
+    fn a_lasting_backlog_is_shed_only_if_its_callers_cancel_much_of_it() {
         // Of each 100 requests in a time-out, so many in a row are cancelled.
         for (cancelled, is_overload) in [(1, false), (10, false), (60, true)] {
             let mut overload = Overload::default();

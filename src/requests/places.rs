@@ -5,7 +5,8 @@
 //!
 //! That answer may never come: the worker hangs, or it has dropped the request and is idle. Only another request can tell which. So
 //! after [`ABANDONED_TIME_MAX`] the request is *overdue*, and its place may take a *trial*: a request for which no other place is free.
-//! If the member handles the trial, all overdue places are free. Otherwise the next trial waits for that time again.
+//! If the member handles that or any other pending request, all overdue places are free. Otherwise the next trial waits for that time again.
+//! A member that sheds a request meanwhile has shown that it is stuck, so all its places take only trials.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,9 +25,9 @@ pub(crate) struct Places {
     abandoned: VecDeque<(u64, ClockTime)>,
     /// The last `limit` overdue requests.
     overdue: VecDeque<u64>,
-    /// The latest trial.
-    trial: Option<u64>,
-    /// Set while that is too recent for another.
+    /// Whether it has shed a request since it has had overdue ones.
+    is_stuck: bool,
+    /// Set while the latest trial is too recent for another.
     next_trial_at: Option<ClockTime>,
     /// Whether a request to this one member was refused, so that the host waits for `Event::Writable`.
     pub(crate) is_wanted: bool,
@@ -35,18 +36,18 @@ pub(crate) struct Places {
 impl Places {
     pub(crate) fn new(limit: u32) -> Self {
         let (abandoned, overdue) = Default::default();
-        Self { limit, abandoned, overdue, trial: None, next_trial_at: None, is_wanted: false }
+        Self { limit, abandoned, overdue, is_stuck: false, next_trial_at: None, is_wanted: false }
     }
 
     /// Returns whether a member with this many `pending` requests is known to have room for another.
     pub(crate) fn has_free(&self, pending: u32) -> bool {
-        pending + self.given_up() < self.limit
+        pending + self.given_up() < self.limit && !self.is_stuck
     }
 
     /// Returns whether such a member may get a request, if only as a trial.
     pub(crate) fn takes_request(&self, pending: u32) -> bool {
-        let usable = if self.next_trial_at.is_none() { self.overdue.len() as u32 } else { 0 };
-        pending + self.given_up() - usable < self.limit
+        self.has_free(pending)
+            || self.next_trial_at.is_none() && pending + (self.abandoned.len() as u32) < self.limit
     }
 
     /// Returns how many requests are abandoned or overdue.
@@ -55,16 +56,19 @@ impl Places {
     }
 
     /// Notes that a request has taken an overdue place.
-    pub(crate) fn begin_trial(&mut self, correlation: u64, now: ClockTime) {
-        (self.trial, self.next_trial_at) = (Some(correlation), Some(now.plus(ABANDONED_TIME_MAX)));
+    pub(crate) fn begin_trial(&mut self, now: ClockTime) {
+        self.next_trial_at = Some(now.plus(ABANDONED_TIME_MAX));
     }
 
-    /// Notes that a request has reached the member's handler, or was withdrawn unsent and so has tried nothing.
-    pub(crate) fn end_trial(&mut self, correlation: u64, was_handled: bool) {
-        if self.trial.take_if(|trial| *trial == correlation).is_some() {
-            self.next_trial_at = None;
-            self.overdue.retain(|_| !was_handled);
-        }
+    /// Notes that the member's handler has answered a pending request.
+    pub(crate) fn note_handled(&mut self) {
+        self.overdue.clear();
+        (self.is_stuck, self.next_trial_at) = (false, None);
+    }
+
+    /// Notes that the member has declined a request that has not reached its handler.
+    pub(crate) fn note_shed(&mut self) {
+        self.is_stuck = !self.overdue.is_empty();
     }
 
     /// Lets a request that the caller has given up `now` keep its place.
@@ -77,6 +81,7 @@ impl Places {
         let before = self.given_up();
         self.abandoned.retain(|(each, _)| *each != correlation);
         self.overdue.retain(|each| *each != correlation);
+        self.is_stuck &= !self.overdue.is_empty();
         self.given_up() < before
     }
 
@@ -126,7 +131,7 @@ mod tests {
     fn an_overdue_place_takes_one_trial_in_15_s() {
         let mut places = overdue();
         assert!(places.takes_request(0) && !places.has_free(0));
-        places.begin_trial(2, at(20));
+        places.begin_trial(at(20));
         assert_eq!((places.takes_request(0), places.expires_at()), (false, Some(at(35))));
         assert!(places.expire(at(35)) && places.takes_request(0) && !places.has_free(0));
     }
@@ -135,18 +140,31 @@ mod tests {
     fn it_is_free_after_its_own_answer_or_a_trial_that_was_handled() {
         let (mut answered, mut tried) = (overdue(), overdue());
         assert!(answered.answer(1) && answered.has_free(0));
-        tried.begin_trial(2, at(20));
-        tried.end_trial(3, true);
+        tried.begin_trial(at(20));
+        tried.note_shed();
         assert!(!tried.has_free(0));
-        tried.end_trial(2, true);
+        tried.note_handled();
         assert_eq!((tried.has_free(0), tried.expires_at()), (true, None));
+    }
+
+    #[test]
+    fn a_member_that_sheds_beside_an_overdue_place_takes_only_trials() {
+        let mut places = Places::new(2);
+        places.abandon(1, at(0));
+        places.note_shed();
+        assert!(places.expire(at(15)) && places.has_free(0));
+        places.note_shed();
+        assert!(!places.has_free(0) && places.takes_request(0));
+        places.begin_trial(at(16));
+        assert!(!places.takes_request(0));
+        assert!(places.answer(1) && places.has_free(1));
     }
 
     #[test]
     fn unanswered_trials_take_no_more_places_than_the_limit() {
         let mut places = overdue();
         for trial in 2..10 {
-            places.begin_trial(trial, at(100 * trial));
+            places.begin_trial(at(100 * trial));
             places.abandon(trial, at(100 * trial + 1));
             assert!(places.expire(at(100 * trial + 16)) && places.given_up() == 1);
         }

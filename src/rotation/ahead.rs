@@ -174,7 +174,7 @@ impl<R> Rotation<R> {
         let Some(Serving { socket: index, is_ahead: true, .. }) = self.serving.take() else { return };
         if self.unread.head() != Some(index) {
             if !self.sockets[index].unread.is_in() {
-                self.sockets[index].note_backlog_read();
+                self.sockets[index].note_emptied();
             }
             return;
         }

@@ -20,7 +20,15 @@ pub(super) enum Recovery {
 }
 
 impl SocketAccount {
-    /// Notes that reading ahead has emptied the socket, or has had to leave it for another reason than time.
+    /// Notes that reading ahead has emptied the socket. If that has brought nothing to deliver, no service is owed to it.
+    pub(super) fn note_emptied(&mut self) {
+        self.note_backlog_read();
+        if self.holders.head().is_none() {
+            self.recovery = Recovery::NotBegun;
+        }
+    }
+
+    /// Notes that reading ahead is done with the socket, for another reason than time.
     pub(super) fn note_backlog_read(&mut self) {
         if self.recovery == Recovery::Reading {
             self.recovery = Recovery::Read;

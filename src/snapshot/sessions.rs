@@ -39,7 +39,7 @@ pub struct SessionGroupStatus {
     pub replaced: u64,
     /// The memory of the queues that wait for a full socket, in bytes. `queue_budget_bytes` bounds it.
     pub queue_memory: u64,
-    /// What sessions have reserved of `input_budget_bytes`. Without that setting it is 0.
+    /// What sessions have reserved of `input_budget_bytes`.
     pub input_memory: u64,
     pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
     pub(crate) tls_failed: TlsTally,

@@ -91,6 +91,7 @@ impl WaitEnd {
             }
             Self::Publisher { reason, stream } => input_unless(match stream {
                 StreamPosition::Delivered => true,
+                StreamPosition::Behind => false,
                 // A disconnect after the cancel may be a reset that the cancel has caused.
                 StreamPosition::Cancelled | StreamPosition::LiveNumbered => reason == LostReason::Orderly,
                 StreamPosition::LiveClassic => reason == LostReason::Transport,
@@ -177,6 +178,7 @@ mod tests {
         use LostReason::{Orderly, Protocol, Stopped, Transport};
         let whole_ends = [
             (StreamPosition::Delivered, &[Orderly, Transport, Protocol, Stopped][..]),
+            (StreamPosition::Behind, &[]),
             (StreamPosition::Cancelled, &[Orderly]),
             (StreamPosition::LiveNumbered, &[Orderly]),
             (StreamPosition::LiveClassic, &[Transport]),

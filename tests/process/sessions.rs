@@ -99,6 +99,26 @@ fn when_descriptors_run_out_a_new_address_displaces_the_newest_session_of_one_th
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs all addresses of 127/8")]
+fn a_health_check_displaces_nobody() {
+    alone(|| {
+        child::limit(64);
+        let mut rig = Rig::with(listener().tcp_health_checks(true));
+        let players = [1; 3].map(|host| connect_from(host, &rig));
+        for player in &players {
+            rig.write(player, &message(b""));
+            rig.opened();
+            assert_eq!(rig.payload(), b"");
+        }
+        let (_, mut files) = fill(&mut rig, &[]);
+        files.pop();
+        let _check = connect_from(2, &rig);
+        rig.pass(ms(300));
+        rig.is_quiet();
+    });
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs all addresses of 127/8")]
 fn at_sessions_max_nobody_is_displaced() {
     alone(|| {
         child::limit(64);

@@ -57,8 +57,17 @@ pub(super) struct Drain {
     watermark: Option<Watermark>,
     /// When the last record came, or the drain began.
     quiet_since: WatchTime,
-    /// Whether the host wants the stream back after the cancel, and that takes a new connection.
-    must_reconnect: bool,
+    /// Set if the host wants the stream back after the cancel, and that takes a new connection.
+    reconnect: Option<TakeBack>,
+}
+
+/// Why the host wants a stream back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TakeBack {
+    /// It still drains, but has begun calls that may need the feed.
+    Calls,
+    /// It has resumed. A later drain thus owes it the records that were published since the cancel.
+    Resume,
 }
 
 /// The stages of a [`Drain`], in their order. It passes only one of the two that await the end.
@@ -95,6 +104,8 @@ pub(crate) enum StreamPosition {
     Delivered,
     /// The drain has cancelled the filters, and more records may have been due.
     Cancelled,
+    /// The host has resumed after the cancel, so records were due that this connection could not bring.
+    Behind,
     /// The filters were in force at a numbered publisher, which ends its stream with a notice.
     LiveNumbered,
     /// The filters were in force at a classic publisher, which can only end its stream by disconnecting.
@@ -103,7 +114,7 @@ pub(crate) enum StreamPosition {
 
 impl Drain {
     pub(super) fn done(now: WatchTime) -> Self {
-        Self { stage: Stage::Done, review_at: None, watermark: None, quiet_since: now, must_reconnect: false }
+        Self { stage: Stage::Done, review_at: None, watermark: None, quiet_since: now, reconnect: None }
     }
 
     /// Restarts the quiet time.
@@ -149,7 +160,7 @@ impl<R: Record> Feed<R> {
 
     /// Returns whether the drain is done, and the connection must end so that the host gets its stream back.
     pub(crate) fn must_reconnect(&self) -> bool {
-        self.is_delivered() && self.drain.as_ref().is_some_and(|drain| drain.must_reconnect)
+        self.is_delivered() && self.drain.as_ref().is_some_and(|drain| drain.reconnect.is_some())
     }
 
     /// Returns whether a whole frame has shown that the publisher exists.
@@ -171,6 +182,9 @@ impl<R: Record> Feed<R> {
     /// Returns how far the stream has come. `has_held` is as in a [`Review`].
     pub(crate) fn position(&self, has_held: bool) -> StreamPosition {
         match (self.stage(), self.run) {
+            _ if self.drain.as_ref().is_some_and(|it| it.reconnect == Some(TakeBack::Resume)) => {
+                StreamPosition::Behind
+            }
             (Some(Stage::Done), _) => StreamPosition::Delivered,
             // A connection that is half-closed stays in `Delivering` while its last records reach the host.
             (Some(Stage::Delivering), _) if !has_held && !self.has_latest() => StreamPosition::Delivered,
@@ -198,11 +212,13 @@ impl<R: Record> Feed<R> {
     }
 
     /// Takes the drain back, or makes the feed reconnect at its end. Returns whether that has changed anything.
-    pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn take_drain_back(&mut self, cx: &mut Context<'_>, why: TakeBack) -> bool {
         let was_cancelled = self.is_cancelled();
-        let Some(drain) = self.drain.as_mut().filter(|drain| !drain.must_reconnect) else { return false };
+        let Some(drain) = self.drain.as_mut().filter(|drain| drain.reconnect < Some(why)) else {
+            return false;
+        };
         if was_cancelled && (self.format == Format::Classic || self.has_unnumbered) {
-            drain.must_reconnect = true;
+            drain.reconnect = Some(why);
             self.schedule_review(cx, Some(cx.now));
             return true;
         }

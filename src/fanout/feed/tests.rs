@@ -363,7 +363,10 @@ fn a_quiet_classic_stream_ends_after_200_ms_and_comes_back_only_by_a_reconnect()
     rig.review_after(1);
     assert_eq!(rig.effects().pop(), Some(Effect::EndedQuietly));
     assert!(rig.feed.is_delivered() && !rig.feed.must_reconnect());
-    assert_eq!([(); 2].map(|()| rig.call(Feed::take_drain_back)), [true, false]);
+    assert_eq!(
+        [(); 2].map(|()| rig.call(|feed, cx| feed.take_drain_back(cx, TakeBack::Resume))),
+        [true, false]
+    );
     assert!(rig.feed.must_reconnect() && rig.effects().is_empty());
 }
 
@@ -373,7 +376,7 @@ fn a_numbered_stream_that_is_taken_back_sets_its_filters_again() {
     rig.begin_drain();
     rig.review_after(0);
     assert!(rig.feed.is_cancelled() && rig.effects().contains(&Effect::ReadAhead(false)));
-    assert!(rig.call(Feed::take_drain_back) && !rig.feed.is_draining());
+    assert!(rig.call(|feed, cx| feed.take_drain_back(cx, TakeBack::Resume)) && !rig.feed.is_draining());
     let change = ChangeId::FIRST.next().next().filter();
     assert_eq!(
         rig.effects(),
@@ -435,7 +438,7 @@ fn only_its_own_marker_ends_a_drain_and_tells_of_each_loss_that_no_gap_reports()
     }
     fn resuming(rig: &mut Rig) {
         rig.cancel();
-        rig.call(Feed::take_drain_back);
+        rig.call(|feed, cx| feed.take_drain_back(cx, TakeBack::Resume));
     }
     fn resumed(rig: &mut Rig) {
         resuming(rig);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::feeds::{feed_of, learn_format, with_feed};
 use super::standby;
-use crate::fanout::{Feed, Review, STREAM_QUIET, sure};
+use crate::fanout::{Feed, Path, Review, STREAM_QUIET, TakeBack, sure};
 use crate::protocol::closing::last_call::{self, REVIEW_INTERVAL};
 use crate::protocol::lifecycle;
 use crate::state::Core;
@@ -72,7 +72,9 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     // A publisher that has sent nothing may not exist at all, so the engine's drain does not wait for it. The subscriber's
     // own drain waits only until the first review, which closes such a connection.
     let is_awaited = |connection: &Connection| has_sent(core, connection) || has_own_drain(core, index);
-    !has_begun || streams.any(|it| is_awaited(it) && !it.feed_is(Feed::is_delivered))
+    // A feed that must reconnect reports at its end whether the host has missed records.
+    let is_over = |it: &Connection| it.feed_is(Feed::is_delivered) && !it.feed_is(Feed::must_reconnect);
+    !has_begun || streams.any(|it| is_awaited(it) && !is_over(it))
 }
 
 fn has_sent(core: &Core, connection: &Connection) -> bool {
@@ -89,13 +91,18 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
         (true, false) => {
             let topology = connection.topology;
             // If the active connection has just ended, only the counts that a takeover asks for can show what a standby has ignored.
-            if connection.is_live() && connection.feed_is(Feed::is_standby) {
+            let is_up =
+                |path: Path| core.table.find_key(path.connection).is_some_and(Connection::may_deliver);
+            let active = connection.feed.as_ref().and_then(|feed| feed.stands_by_for(subscriber));
+            if connection.is_live() && active.is_some_and(|path| !is_up(path)) {
                 standby::elect(core, index);
             }
             let (now, time) = (core.watched_now(), read_ahead_time(core, topology));
             with_feed(core, index, |feed, cx| feed.begin_drain(cx, now, time)).is_some()
         }
-        (false, true) => with_feed(core, index, Feed::take_drain_back) == Some(true),
+        (false, true) => {
+            with_feed(core, index, |feed, cx| feed.take_drain_back(cx, TakeBack::Resume)) == Some(true)
+        }
         _ => false,
     }
 }
@@ -147,7 +154,7 @@ pub(crate) fn step(core: &mut Core) {
         let may_cancel = is_registered && !is_needed;
         // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
         if is_registered && is_needed && connection.feed_is(Feed::is_delivered) {
-            with_feed(core, index, Feed::take_drain_back);
+            with_feed(core, index, |feed, cx| feed.take_drain_back(cx, TakeBack::Calls));
             follow(core, index);
         }
         while is_stage_over(core, index, may_cancel) == Some(true) {

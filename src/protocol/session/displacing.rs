@@ -2,7 +2,7 @@
 //!
 //! Listeners leave the host a reserve of descriptors, and stop accepting when only that is left. But if one address holds over half of all
 //! accepted links, they go on: only an accepted connection shows its address. Such a link *borrows* from the reserve. If it comes from
-//! another address, it displaces the holder's newest link that has not logged in. Otherwise it is closed.
+//! another address, it displaces the holder's newest link that has not logged in, but only when it opens: a health check never does. Otherwise it is closed.
 //!
 //! The holder is searched for only while descriptors are scarce, so an ordinary accept keeps no account of addresses.
 
@@ -27,26 +27,40 @@ pub(super) fn supply(core: &Core, group: Key) -> Supply {
     if core.io.has_descriptors(1 + DESCRIPTORS_RESERVED) {
         return Supply::Plenty;
     }
-    // A link that waits for its PROXY header keeps its loan meanwhile. Half of the reserve is never lent.
+    // A link keeps its loan during its handshake. Half of the reserve is never lent.
     let may_borrow = core.sessions.groups[group.index()].refusal(core.host.state).is_none()
         && core.io.has_descriptors(1 + DESCRIPTORS_RESERVED / 2)
         && victim(&core.sessions).is_some();
     if may_borrow { Supply::Reserve } else { Supply::Nothing }
 }
 
-/// Frees a descriptor for a link that has borrowed one, now that its address is known. Returns whether the link may go on.
-pub(super) fn repay(core: &mut Core, key: Key) -> bool {
+/// Returns the link that this one would displace, now that its address is known.
+pub(super) fn victim_of(core: &Core, key: Key) -> Option<Key> {
     let own = network_of(core.sessions.links[key.index()].remote.ip());
-    let Some((victim, _)) = victim(&core.sessions).filter(|(_, holder)| *holder != own) else { return false };
-    if core.sessions.links[victim.index()].awaited().is_some() {
-        opening::refuse_silently(core, victim);
+    victim(&core.sessions).filter(|(_, holder)| *holder != own).map(|(victim, _)| victim)
+}
+
+/// Frees a descriptor for a link that is about to open, if it has borrowed one. Returns whether it may open.
+pub(super) fn repay(core: &mut Core, key: Key) -> bool {
+    let Some(Arrival::Borrowing(number)) = core.sessions.links.get(key).map(|link| link.arrival) else {
         return true;
+    };
+    if !core.io.has_descriptors(DESCRIPTORS_RESERVED) {
+        let Some(victim) = victim_of(core, key) else { return false };
+        displace(core, victim);
+    }
+    core.sessions.links[key.index()].arrival = Arrival::Accepted(number);
+    true
+}
+
+fn displace(core: &mut Core, victim: Key) {
+    if core.sessions.links[victim.index()].awaited().is_some() {
+        return opening::refuse_silently(core, victim);
     }
     closing::close(core, victim, SessionEnd::Displaced, "too many sessions of this address".into());
     if core.sessions.links.contains(victim) {
         closing::flush_and_remove(core, victim);
     }
-    true
 }
 
 /// Returns the link to displace with its address, if an address holds over half of all, and one of its links has not logged in.
@@ -60,10 +74,11 @@ fn victim(sessions: &Sessions) -> Option<(Key, IpAddr)> {
     };
     let holder = held().fold((None, 0_usize), vote).0?;
     let own = || held().filter(|(.., (address, _))| *address == holder);
-    let has_logged_in =
-        |link: &SessionLink| link.open().is_some_and(|open| open.awaits_login_since.is_none());
-    let (newest, ..) =
-        own().filter(|(_, link, _)| !has_logged_in(link)).max_by_key(|(.., (_, number))| *number)?;
+    // A closing link may be sending the last packets of a session that had logged in.
+    let may_go = |link: &SessionLink| {
+        link.awaited().is_some() || link.open().is_some_and(|open| open.awaits_login_since.is_some())
+    };
+    let (newest, ..) = own().filter(|(_, link, _)| may_go(link)).max_by_key(|(.., (_, number))| *number)?;
     (2 * own().count() > held().count()).then_some((newest, holder))
 }
 

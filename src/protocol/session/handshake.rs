@@ -57,12 +57,11 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
             return refuse_silently(core, key);
         }
     }
-    if let (Arrival::Borrowing(number), Some(_)) = (link.arrival, client) {
+    if let (Arrival::Borrowing(_), Some(_)) = (link.arrival, client) {
         let is_refused = link.claim == Some(Claim::Closing) || group.refusal(core.host.state).is_some();
-        if is_refused || !displacing::repay(core, key) {
+        if is_refused || displacing::victim_of(core, key).is_none() {
             return refuse_silently(core, key);
         }
-        core.sessions.links[key.index()].arrival = Arrival::Accepted(number);
     }
     let group = &core.sessions.groups[core.sessions.links[key.index()].group.index()];
     let purpose = if client.is_some() { Purpose::Session } else { Purpose::HealthCheck };

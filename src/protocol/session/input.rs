@@ -30,9 +30,6 @@ use crate::wire::session;
 /// A session with held requests is read until it has buffered this much, to find the pings and pongs behind them. A
 /// larger limit costs memory for each such session. A smaller one hides those heartbeats sooner.
 const HELD_BYTES_MAX: usize = 64 << 10;
-/// Each session may buffer this much beyond its reservation, so that it can read a frame's length, and heartbeats and
-/// small packets need not wait. A larger value lets every session exceed the budget by more.
-const UNRESERVED_BYTES: usize = 1 << 10;
 /// After a close, reading stops at this many bytes, which is what a Linux socket can hold. With a smaller limit, the
 /// peer's close could stay hidden behind an honest backlog. With a larger one, a closed client can waste more time.
 const LATE_BYTES_MAX: u64 = 4 << 20;
@@ -62,9 +59,9 @@ pub(crate) fn read_limit(core: &mut Core, key: Key) -> usize {
     if let Some((port, budget)) = groups.get_mut(link.group).and_then(Group::port).zip(budget) {
         // A full read may end with the start of the largest frame. Unless the budget covers that case, the link reads
         // only what it has reserved.
-        let worst_case =
-            UNRESERVED_BYTES + READ_BYTES + session::frame_bytes_max(link.limits.payload_bytes_max);
-        let room = (link.reading.reserved + UNRESERVED_BYTES).saturating_sub(link.input.len());
+        let unreserved = link.limits.unreserved_bytes as usize;
+        let worst_case = unreserved + READ_BYTES + session::frame_bytes_max(link.limits.payload_bytes_max);
+        let room = (link.reading.reserved + unreserved).saturating_sub(link.input.len());
         if port.input_memory + worst_case as u64 > budget {
             bytes = bytes.min(room);
         }
@@ -108,7 +105,8 @@ fn release_or_enqueue(port: &mut Port, link: &mut SessionLink, index: u32, consu
     // A handled frame's memory is not passed on to the next frame, or one upload could keep it for ever.
     let kept = link.reading.reserved.saturating_sub(consumed);
     let reserved_by_others = port.input_memory - link.reading.reserved as u64;
-    link.reading.wanted = if last_frame_end > UNRESERVED_BYTES { last_frame_end } else { 0 };
+    link.reading.wanted =
+        if last_frame_end > link.limits.unreserved_bytes as usize { last_frame_end } else { 0 };
     if link.reading.wanted <= kept {
         link.reading.reserved = link.reading.wanted;
         port.smallest.remove(index);

@@ -1,7 +1,7 @@
 //! Returns a member's places under `requests_per_member_max`, and tells a host that waits for one. `requests/places.rs` explains
 //! the limit.
 //!
-//! A place returns in four ways: the member answers its request, the request is withdrawn unsent, the member handles a trial, or the
+//! A place returns in four ways: the member answers its request, the request is withdrawn unsent, the member handles another while it is overdue, or the
 //! connection ends. An ACK returns none, because a thread of a busy worker can answer probes.
 
 use super::egress;
@@ -13,19 +13,16 @@ use crate::state::schedule::{DueReason, Need};
 use crate::wire::{DeclineReason, Outcome};
 
 /// Notes that a request was withdrawn unsent.
-pub(crate) fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId) {
-    change(core, index, |places| {
-        places.end_trial(request.correlation(), false);
-        true
-    });
+pub(crate) fn withdraw(core: &mut Core, index: ConnectionIx) {
+    change(core, index, |_| true);
 }
 
 /// Notes that a request has taken an overdue place.
 #[cold]
-pub(crate) fn begin_trial(core: &mut Core, index: ConnectionIx, request: RequestId) {
+pub(crate) fn begin_trial(core: &mut Core, index: ConnectionIx) {
     let now = core.clock_now();
     change(core, index, |places| {
-        places.begin_trial(request.correlation(), now);
+        places.begin_trial(now);
         false
     });
 }
@@ -53,8 +50,10 @@ pub(crate) fn answer(
         Outcome::Failed(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded)
     );
     change(core, index, |places| {
-        if was_handled {
-            places.end_trial(correlation, true);
+        if !was_handled {
+            places.note_shed();
+        } else if was_pending {
+            places.note_handled();
         }
         was_pending || places.answer(correlation)
     });

@@ -32,6 +32,8 @@ pub(crate) struct Limits {
     pub(crate) queue_bytes_max: u32,
     pub(crate) queue_budget_bytes: Option<u64>,
     pub(crate) input_budget_bytes: Option<u64>,
+    /// Each session may buffer this much beyond its reservation, so that it can read a frame's length, and smaller frames never wait.
+    pub(crate) unreserved_bytes: u32,
     pub(crate) unsent_bytes_max: Option<u32>,
     pub(crate) bytes_per_second_min: u32,
     pub(crate) sessions_max: u32,

@@ -101,6 +101,22 @@ fn after_a_stall_no_request_is_handled_whose_cancellation_has_arrived() {
 }
 
 #[test]
+fn that_holds_after_an_earlier_stall_that_has_brought_only_a_probe() {
+    for kind in KINDS {
+        let (mut caller, mut server) = pair_with_slow_reading(kind);
+        caller.now += s(5);
+        settle(&mut [&mut caller]);
+        spend(s(5));
+        (0..300).for_each(|_| _ = answer_briefly(&mut server));
+        ask_singly(kind, &mut caller, ms(500));
+        let _ = caller.pass(ms(600));
+        settle(&mut [&mut caller]);
+        spend(s(3));
+        assert_eq!((0..1_000).map(|_| answer_briefly(&mut server)).sum::<usize>(), 0, "{kind:?}");
+    }
+}
+
+#[test]
 fn a_loop_at_1_hz_gets_requests_although_more_keep_coming() {
     for kind in KINDS {
         let (mut caller, mut server) = pair_with_slow_reading(kind);

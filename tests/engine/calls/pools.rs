@@ -185,6 +185,23 @@ fn a_worker_that_has_dropped_a_job_gets_its_place_back_by_a_trial() {
 }
 
 #[test]
+fn a_trial_that_takes_longer_than_15_s_frees_the_places_too() {
+    for kind in KINDS {
+        let mut pool = Pool::new(kind, 1, 4);
+        (0..4).for_each(|_| _ = pool.ask(s(2)).unwrap());
+        let _dropped = pool.jobs();
+        pool.pass(17);
+        pool.ask(s(600)).unwrap();
+        let first = pool.only_job();
+        pool.pass(16);
+        pool.ask(s(600)).unwrap();
+        pool.finish(first);
+        pool.settle();
+        assert_eq!((0..4).filter(|_| pool.ask(s(600)).is_ok()).count(), 3);
+    }
+}
+
+#[test]
 fn a_hung_worker_gets_a_job_only_if_no_other_is_free_and_only_once_in_15_s() {
     for kind in KINDS {
         let mut pool = Pool::new(kind, 3, 1);

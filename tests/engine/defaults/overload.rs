@@ -1,11 +1,13 @@
 //! A server sheds load only in overload, and by the time that each request has left.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use wakeful::{
     Client, DeclineReason, Endpoint, Engine, Event, OwnedEvent, Pressure, ReplyToken, Server, host_fn,
 };
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
+use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{Config, Node, channel, ms, rid, s, settle, spend, transport, until, until_ready};
 
 use super::{client, node, pair, server};
@@ -215,6 +217,28 @@ fn a_late_end_is_a_sign_of_overload_only_if_its_request_had_waited() {
         near.events();
         assert_eq!(decline_of(&mut near, &mut far, ms(300), s(1)).is_some(), is_sign);
     }
+}
+
+#[test]
+fn cancellations_that_cross_their_replies_show_overload_too() {
+    let (mut near, mut far) = pair(client(), (node(), server()));
+    let (mut waiting, mut answered) = (VecDeque::new(), Vec::new());
+    // For a second, each request waits for 400 ms. The caller reads no reply.
+    for step in 0..140 {
+        let request = near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
+        near.flush();
+        waiting.push_back((request, next_token(&mut [&mut far])));
+        far.now += ms(10);
+        if step >= 40 {
+            let (request, token) = waiting.pop_front().unwrap();
+            let token = far.engine.check_request(token).unwrap();
+            far.engine.reply(token, &[]).unwrap();
+            answered.push(request);
+        }
+    }
+    assert!(answered.into_iter().all(|request| near.engine.cancel(request)));
+    settle(&mut [&mut near, &mut far]);
+    assert!(far.engine.check_request(waiting.pop_front().unwrap().1).is_none());
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
 
-use wakeful::{HostState, OwnedEvent, Pressure, Publisher, Registration, Target, Transport};
+use wakeful::{Event, HostState, OwnedEvent, Pressure, Publisher, Registration, Target, Transport, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, channel, ms, mute, pass_all, s, settle, transport};
+use wakeful_testkit::{Node, channel, ms, mute, pass_all, s, settle, spend, transport};
 
 use super::stream_ends::{connect, direct, drain};
 use super::{broadcast, expect, pair, publish, publisher, story, subscribe, subscriber};
@@ -154,6 +154,57 @@ fn one_that_has_had_a_record_without_a_number_reconnects_instead() {
     sink.engine.resume().unwrap();
     pass_all(&mut [&mut source, &mut sink], s(1), ms(50));
     expect(&mut source, &mut sink, &["closed", "ready"]);
+}
+
+#[test]
+fn a_drain_that_begins_before_that_reconnect_is_incomplete() {
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true).backpressure());
+    let (input, long) = (Registration::Subscriber(channel()), "t".repeat(300));
+    publish(&mut source, &long, "");
+    expect(&mut source, &mut sink, &[&format!("{long}=")]);
+    sink.engine.set_registration_pressure(&input, Pressure::Paused).unwrap();
+    publish(&mut source, "t", "backlog");
+    sink.engine.drain_registration(&input, None).unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(1), ms(100));
+    sink.engine.resume_registration(&input).unwrap();
+    pass_all(&mut [&mut source, &mut sink], ms(500), ms(100));
+    publish(&mut source, "t", "skipped");
+    sink.engine.drain(sink.now + s(20)).unwrap();
+    sink.engine.set_registration_pressure(&input, Pressure::Running).unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(3), ms(50));
+    assert!(matches!(sink.events().last(), Some(OwnedEvent::Stopped { is_complete: false, .. })));
+}
+
+#[test]
+fn a_drain_after_a_long_pause_lets_no_standby_take_the_backlog_away() {
+    transport::pin(Transport::Direct);
+    let (mut source, at) = direct(publisher(true));
+    let (second, input) = (Proxy::to(&at), Registration::Subscriber(channel()));
+    let mut sink = subscribe(subscriber(true).backpressure(), &at);
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[at, second.endpoint.clone()]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    for _ in 0..100 {
+        publish(&mut source, "t", "backlog");
+        source.flush();
+    }
+    settle(&mut [&mut source]);
+    let mut handled = 0;
+    let mut host = host_fn(|event, outbox| {
+        spend(ms(1));
+        handled += usize::from(matches!(event, Event::Published { .. }));
+        if handled == 20 {
+            outbox.set_registration_pressure(&input, Pressure::Paused).unwrap();
+        }
+    });
+    (0..200).for_each(|_| _ = sink.engine.turn_at(sink.now, &mut host));
+    pass_all(&mut [&mut source, &mut sink], s(8), ms(50));
+    sink.engine.drain_registration(&input, None).unwrap();
+    pass_all(&mut [&mut source, &mut sink], ms(200), ms(50));
+    sink.engine.set_registration_pressure(&input, Pressure::Running).unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(3), ms(50));
+    assert_eq!(sink.events().iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count(), 80);
 }
 
 #[test]

@@ -28,6 +28,24 @@ fn stopping(rig: &mut Rig, wire: Wire, count: usize) -> Vec<(Client, SessionId)>
 }
 
 #[test]
+fn under_the_default_budget_no_client_can_hold_up_a_frame_of_16_kib() {
+    const FRAME_BYTES: u32 = 4 << 20;
+    let mut rig = Rig::with(listener().payload_bytes_max(FRAME_BYTES));
+    let (player, _) = rig.open();
+    let mut start = message(b"");
+    let payload_bytes = FRAME_BYTES - start.len() as u32;
+    start[2..6].copy_from_slice(&payload_bytes.to_be_bytes());
+    let others: Vec<_> = (0..70).map(|_| rig.open().0).collect();
+    for other in &others {
+        rig.write(other, &start);
+    }
+    settle(&mut [&mut rig.node]);
+    assert_eq!(rig.node.engine.snapshot().session_groups[0].input_memory, 256 << 20);
+    rig.write(&player, &message(&LARGEST[..16_000]));
+    assert_eq!(rig.payload().len(), 16_000);
+}
+
+#[test]
 fn a_frame_waits_for_its_reservation_without_a_time_limit_and_small_ones_do_not_wait() {
     for wire in WIRES {
         let mut rig = Rig::with(wire.listener().input_budget_bytes(BUDGET).heartbeat(s(1), s(12)));

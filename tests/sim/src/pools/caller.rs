@@ -111,7 +111,8 @@ impl<'a> Caller<'a> {
         let taken = |connection| {
             let own = || jobs.iter().filter(|job| job.connection == connection);
             let allows_trial = !own().any(Job::may_hold_up_trial);
-            own().filter(|job| job.may_have_place() || job.may_be_overdue() && !allows_trial).count()
+            let may_be_stuck = !allows_trial && own().any(Job::may_be_overdue);
+            if may_be_stuck { self.plan.limit } else { own().filter(|job| job.may_have_place()).count() }
         };
         let is_changing = self.workers.values().any(|(_, changed_at)| simulated::now() < changed_at + SLACK);
         let is_free = |worker: usize| {
