@@ -14,6 +14,7 @@ use crate::io::DESCRIPTORS_RESERVED;
 use crate::state::Core;
 use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{Arrival, Awaited, SessionLink, Sessions, network_of};
+use crate::wire::session::http::Status;
 
 /// What a listener's next connection would get its file descriptor from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,13 +41,16 @@ pub(super) fn victim_of(core: &Core, key: Key) -> Option<Key> {
     victim(&core.sessions).filter(|(_, holder)| *holder != own).map(|(victim, _)| victim)
 }
 
-/// Frees a descriptor for a link that is about to open, if it has borrowed one. Returns whether it may open.
+/// Frees a descriptor for a link that is about to open, if it has borrowed one. Refuses it, and returns false, if it cannot.
 pub(super) fn repay(core: &mut Core, key: Key) -> bool {
     let Some(Arrival::Borrowing(number)) = core.sessions.links.get(key).map(|link| link.arrival) else {
         return true;
     };
     if !core.io.has_descriptors(DESCRIPTORS_RESERVED) {
-        let Some(victim) = victim_of(core, key) else { return false };
+        let Some(victim) = victim_of(core, key) else {
+            opening::refuse(core, key, Status::Unavailable, "no file descriptor is free");
+            return false;
+        };
         displace(core, victim);
     }
     core.sessions.links[key.index()].arrival = Arrival::Accepted(number);

@@ -104,7 +104,7 @@ fn admit(core: &mut Core, key: Key) {
         }
         port.next_refusal_at = moment.now.plus(REFUSAL_WAIT);
     }
-    if opening::admit_or_refuse(core, key) {
+    if opening::admit_or_refuse(core, key) && displacing::repay(core, key) {
         opening::open(core, key, None);
     }
 }
@@ -263,7 +263,10 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
             closing::linger(core, key, closing::LINGER);
         }
         Ok(Some((Request::Upgrade(upgrade), length))) => {
-            if admit_origin(core, key, &upgrade) && opening::admit_or_refuse(core, key) {
+            if admit_origin(core, key, &upgrade)
+                && opening::admit_or_refuse(core, key)
+                && displacing::repay(core, key)
+            {
                 output::append(core, key, |_, out| http::emit_acceptance(&upgrade, out));
                 core.sessions.links[key.index()].websocket = Some(Box::new(WebSocket::new(None)));
                 let request = HttpRequest {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{closing, displacing, output};
+use super::{closing, output};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
 use crate::io::{PendingConnection, TlsStep};
@@ -101,12 +101,7 @@ pub(super) fn queue_tls(core: &mut Core, key: Key) {
 /// Refuses an accepted connection if its listener takes no session now. Returns whether it may open.
 pub(super) fn admit_or_refuse(core: &mut Core, key: Key) -> bool {
     let group = core.sessions.links.get(key).and_then(|link| core.sessions.groups.get(link.group));
-    let refusal = group.and_then(|group| group.refusal(core.host.state));
-    let Some(text) =
-        refusal.or_else(|| (!displacing::repay(core, key)).then_some("no file descriptor is free"))
-    else {
-        return true;
-    };
+    let Some(text) = group.and_then(|group| group.refusal(core.host.state)) else { return true };
     refuse(core, key, Status::Unavailable, text);
     false
 }
