@@ -243,7 +243,7 @@ impl Pool {
     #[cold]
     fn new_read(size: usize) -> Option<ReadBuffer> {
         // `vec!` cannot fail, so try first.
-        has_room_for(size).then(|| Arc::new(Block(vec![0; size])))
+        has_room_for(size, 1).then(|| Arc::new(Block(vec![0; size])))
     }
 
     /// Gives up a share of a read buffer. The last share brings the buffer back.

@@ -23,7 +23,7 @@ impl Outbox<'_> {
             return Some(event);
         };
         let bytes = if parts.len() == 1 { parts[0].len() } else { parts.iter().map(<[u8]>::len).sum() };
-        if bytes < CHECKED_FROM || has_room_for(bytes.saturating_mul(copies)) {
+        if bytes < CHECKED_FROM || has_room_for(bytes, copies) {
             return Some(event);
         }
         self.lose(&event)

@@ -569,7 +569,7 @@ fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
 pub(super) fn check_memory(bytes: usize, copies: usize) -> Result<(), SendError> {
     /// With less, records for which the pool has a buffer would pay for the check.
     const CHECKED_FROM: usize = 16 << 20;
-    let has_room = bytes < CHECKED_FROM || has_room_for(bytes.saturating_mul(copies));
+    let has_room = bytes < CHECKED_FROM || has_room_for(bytes, copies);
     if has_room { Ok(()) } else { Err(SendError::OutOfMemory) }
 }
 

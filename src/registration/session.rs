@@ -28,8 +28,7 @@ const DEFAULTS: Limits = Limits {
     queue_bytes_max: 256 << 10,
     queue_budget_bytes: None,
     input_budget_bytes: None,
-    // All sessions together then take the default budget once more, and no client can hold up the ordinary packets of another.
-    unreserved_bytes: 16 << 10,
+    unreserved_bytes: 1 << 10,
     unsent_bytes_max: None,
     bytes_per_second_min: 32 << 10,
     sessions_max: 16_384,
@@ -159,7 +158,7 @@ impl SessionListener {
     /// Sets the memory for the input of all sessions together. Default 256 MiB, or 64 times `payload_bytes_max` if that is more. It must
     /// be at least 256 KiB and four times `payload_bytes_max`, and at most 1 TiB.
     ///
-    /// A frame above 16 KiB, or above 1 KiB if you set this, must reserve its whole length before the engine reads the rest of it. If there is no
+    /// A frame above a 16,384th of it, kept between 1 and 16 KiB, must reserve its whole length before the engine reads the rest of it. If there is no
     /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. Smaller
     /// frames go first, but only one budget of them can overtake a waiting frame. A client that stops in the middle of a frame
     /// keeps its reservation until it is closed as silent, or at [`frame_time_max`](Self::frame_time_max). So whenever
@@ -168,7 +167,7 @@ impl SessionListener {
     /// The budget excludes that much for each session, the last frame of a session that has ended, HTTP upgrade
     /// requests and TLS buffers. `input_memory` in a snapshot shows how much is reserved.
     pub fn input_budget_bytes(mut self, bytes: u64) -> Self {
-        (self.limits.input_budget_bytes, self.limits.unreserved_bytes) = (Some(bytes), 1 << 10);
+        self.limits.input_budget_bytes = Some(bytes);
         self
     }
 
@@ -354,7 +353,10 @@ limits!(SessionListener SessionDialler);
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
     let SessionListener { channel, bind, subprotocols, origins, mut limits, tls } = listener;
     check(&core.host, &core.sessions, &channel, &limits, true)?;
-    limits.input_budget_bytes.get_or_insert((64 * u64::from(limits.payload_bytes_max)).max(256 << 20));
+    let budget =
+        *limits.input_budget_bytes.get_or_insert((64 * u64::from(limits.payload_bytes_max)).max(256 << 20));
+    // No client can hold up frames of this size. The default number of sessions takes at most the budget once more with them.
+    limits.unreserved_bytes = (budget / (16 << 10)).clamp(limits.unreserved_bytes.into(), 16 << 10) as u32;
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
     check_scheme(scheme, tls.as_ref(), Duties::LISTENS)?;
     if !subprotocols.iter().all(|name| http::is_subprotocol(name)) {

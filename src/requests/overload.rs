@@ -62,32 +62,36 @@ impl Wait {
 /// An unbroken series of long waits: each request had arrived when the one before it was checked.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// The check of its latest request.
+    /// The checks of its first and its latest request.
+    since: ClockTime,
     last: ClockTime,
-    /// Its requests, and those of them that were cancelled. Both are halved in each half of a time-out, so that they follow the present.
+    /// The longest time-out among its requests, in nanoseconds.
+    timeout: u64,
+    /// Its requests, and those of them that were cancelled. Both are halved in each half of that time-out, so that they follow the present.
     requests: u32,
     cancelled: u32,
-    counted_since: ClockTime,
-    /// Whether they have been halved. The long waits of a healthy burst end sooner: they lie between one and three quarters of its time-out.
-    is_lasting: bool,
+    halved_at: ClockTime,
 }
 
 impl Backlog {
     fn note_long_wait(&mut self, wait: Wait, now: ClockTime) {
         if wait.arrived > self.last {
-            *self = Self { counted_since: now, ..Self::default() };
-        } else if now.nanos_since(self.counted_since) > wait.timeout / 2 {
-            (self.requests, self.cancelled) = (self.requests / 2, self.cancelled / 2);
-            (self.counted_since, self.is_lasting) = (now, true);
+            *self = Self { since: now, halved_at: now, ..Self::default() };
         }
-        self.last = now;
+        (self.last, self.timeout) = (now, self.timeout.max(wait.timeout));
+        if now.nanos_since(self.halved_at) > self.timeout / 2 {
+            (self.requests, self.cancelled, self.halved_at) = (self.requests / 2, self.cancelled / 2, now);
+        }
         self.requests = self.requests.saturating_add((!wait.was_long).into());
     }
 
     /// Notes that one of its requests was cancelled. Returns whether that is evidence of overload.
-    fn note_cancelled(&mut self) -> bool {
+    fn note_cancelled(&mut self, timeout: u64, now: ClockTime) -> bool {
         self.cancelled = self.cancelled.saturating_add(1);
-        self.is_lasting && self.cancelled > self.requests / CANCELLED_DIVISOR
+        // The long waits of a healthy burst lie between one and three quarters of its time-out.
+        let is_lasting =
+            self.last.nanos_since(self.since) > timeout / 2 && now.nanos_since(self.last) < timeout;
+        is_lasting && self.cancelled > self.requests / CANCELLED_DIVISOR
     }
 }
 
@@ -130,7 +134,7 @@ impl Overload {
         let is_evidence = match caller {
             Caller::Waits => false,
             Caller::TimedOut => true,
-            Caller::Cancelled => self.backlog.note_cancelled(),
+            Caller::Cancelled => self.backlog.note_cancelled(timeout, now),
         };
         if is_evidence {
             self.note_evidence(timeout, now);
@@ -290,6 +294,16 @@ mod tests {
                 }
             }
         });
+    }
+
+    #[test]
+    fn a_hasty_caller_makes_no_healthy_burst_a_lasting_backlog() {
+        let mut overload = Overload::default();
+        for now in (0..700).map(|step| step * SECOND / 1_000) {
+            let caller = if now > SECOND / 2 { Caller::Cancelled } else { Caller::Waits };
+            assert!(!overload.sheds(wait(now, now, SECOND, caller), at(now)));
+            assert!(!sheds(&mut overload, now, now.min(SECOND / 200), SECOND / 100));
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!
 //! That answer may never come: the worker hangs, or it has dropped the request and is idle. Only another request can tell which. So
 //! after [`ABANDONED_TIME_MAX`] the request is *overdue*, and its place may take a *trial*: a request for which no other place is free.
-//! If the member handles that or any other pending request, all overdue places are free. Otherwise the next trial waits for that time again.
+//! If the member handles that or any other request, all overdue places are free. Otherwise the next trial waits for that time again.
 //! A member that sheds a request meanwhile has shown that it is stuck, so all its places take only trials.
 
 use std::collections::VecDeque;
@@ -60,13 +60,13 @@ impl Places {
         self.next_trial_at = Some(now.plus(ABANDONED_TIME_MAX));
     }
 
-    /// Notes that the member's handler has answered a pending request.
+    /// Notes that the member has answered a request, and not shed it.
     pub(crate) fn note_handled(&mut self) {
         self.overdue.clear();
         (self.is_stuck, self.next_trial_at) = (false, None);
     }
 
-    /// Notes that the member has declined a request that has not reached its handler.
+    /// Notes that the member has shed a pending request, as its engine does while the handler hangs.
     pub(crate) fn note_shed(&mut self) {
         self.is_stuck = !self.overdue.is_empty();
     }

@@ -4,7 +4,7 @@
 //! The engine cannot tell how long a request has lain there. So it must reach those cancellations before it delivers any request.
 //!
 //! A socket is therefore not served until [reading ahead](super::ahead) is done with it. That ends, because no credit returns
-//! meanwhile, and a quota bounds the control records. The socket is then served at least once: if a further stall restarted its wait, a
+//! meanwhile, and a quota bounds the control records. If that has brought records, the socket is served at least once: if a further stall restarted its wait, a
 //! loop at 1 Hz might never get a record.
 
 use super::Rotation;

@@ -2,7 +2,7 @@
 //!
 //! Listeners leave the host a reserve of descriptors, and stop accepting when only that is left. But if one address holds over half of all
 //! accepted links, they go on: only an accepted connection shows its address. Such a link *borrows* from the reserve. If it comes from
-//! another address, it displaces the holder's newest link that has not logged in, but only when it opens: a health check never does. Otherwise it is closed.
+//! another address, it displaces the holder's newest link that has not logged in, but only when it opens, which a recognised health check does not. Otherwise it is closed.
 //!
 //! The holder is searched for only while descriptors are scarce, so an ordinary accept keeps no account of addresses.
 

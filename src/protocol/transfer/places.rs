@@ -50,12 +50,13 @@ pub(crate) fn answer(
         Outcome::Failed(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded)
     );
     change(core, index, |places| {
-        if !was_handled {
-            places.note_shed();
-        } else if was_pending {
+        let has_freed = was_pending || places.answer(correlation);
+        if was_handled && has_freed {
             places.note_handled();
+        } else if was_pending {
+            places.note_shed();
         }
-        was_pending || places.answer(correlation)
+        has_freed
     });
 }
 

@@ -191,7 +191,7 @@ pub(crate) struct Writing {
 pub(crate) enum Arrival {
     Dialled,
     Accepted(u64),
-    /// Its file descriptor is from the host's reserve, until it has displaced another link.
+    /// Its file descriptor is from the host's reserve, until it opens.
     Borrowing(u64),
 }
 

@@ -301,7 +301,7 @@ impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let copies = match (&self.bridge, self.lines.is_quiet) {
             (Some(_), _) => 2,
-            (None, true) => 0,
+            (None, true) => self.echo.into(),
             (None, false) => copies_for_line(&event),
         };
         let Some(event) = outbox.check_copies(event, copies) else { return };
