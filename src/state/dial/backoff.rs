@@ -65,7 +65,8 @@ impl Backoff {
             let least = RETRY_FLOOR.max(cap / 2);
             return now.plus(least + fraction(cap - least, self.draws.next()));
         }
-        let is_vacant = matches!(failure, Some(Failure::Unreachable | Failure::TimedOut));
+        // After a time-out, a mesh node must pause for long enough that its peer's own dial can succeed.
+        let is_vacant = failure == Some(Failure::Unreachable);
         let default = if is_vacant { VACANT_WAIT_DEFAULT } else { WAIT_DEFAULT };
         now.plus(self.next(self.wait_max.unwrap_or(default)))
     }
@@ -159,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_longest_wait_follows_the_last_failure_unless_the_host_has_set_it() {
-        for (setting, expected) in [(None, [900, 5_000, 900]), (Some(ms(3_000)), [3_000; 3])] {
+        for (setting, expected) in [(None, [900, 5_000, 5_000]), (Some(ms(3_000)), [3_000; 3])] {
             let mut backoff = Backoff::new(setting, 1);
             let settled = [Failure::Unreachable, Failure::SecretRefused, Failure::TimedOut].map(|failure| {
                 let waits = (0..10).map(|_| backoff.next_attempt(Some(failure), ClockTime::START));

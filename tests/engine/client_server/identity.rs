@@ -191,15 +191,15 @@ fn a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait
         }
     }
     assert_eq!(back.len(), CLIENTS);
-    assert!(back.iter().all(|tenth| *tenth <= 251), "all clients are ready 5.1 s after the restart");
+    assert!(back.iter().all(|tenth| *tenth <= 210), "all clients are ready 1 s after the restart");
     // At first the clients draw their waits from ranges shorter than a second, so many clients try together.
-    // From 6.3 s on, at most two fifths of the clients may try in one second. This bound is wider than for
+    // From 6.3 s on, at most two fifths of the clients may try in a fifth of a second. This bound is wider than for
     // 400 clients, because chance weighs more among 100.
     let busiest = (63..290)
-        .map(|from| attempts.iter().filter(|tenth| (from..from + 10).contains(*tenth)).count())
+        .map(|from| attempts.iter().filter(|tenth| (from..from + 2).contains(*tenth)).count())
         .max()
         .unwrap();
-    assert!(busiest <= CLIENTS * 2 / 5, "{busiest} of {CLIENTS} tried in one second");
+    assert!(busiest <= CLIENTS * 2 / 5, "{busiest} of {CLIENTS} tried in 200 ms");
     let earlier =
         |tenths: std::ops::Range<u32>| attempts.iter().filter(|tenth| tenths.contains(tenth)).count();
     // The first waits are 100 to 200 ms. So no client tries in the first two tenths of a second, and all try
