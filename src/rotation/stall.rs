@@ -48,6 +48,11 @@ impl<R> Rotation<R> {
         self.sockets[service.socket.index()].stalls != self.stalls
     }
 
+    /// Returns whether the head of the read-ahead queue gets no service until it has been read ahead.
+    pub(crate) fn is_first_unread_waiting(&self) -> bool {
+        self.unread.head().is_some_and(|index| self.sockets[index].recovery == Recovery::Reading)
+    }
+
     /// Returns whether this service must be left out. Only a socket that `has_requests` waits.
     #[cold]
     pub(crate) fn awaits_backlog(&mut self, service: &ServedSocket, has_requests: bool) -> bool {

@@ -58,7 +58,8 @@ fn is_delayed_for_ring(core: &Core, waiting_since: Option<ClockTime>) -> bool {
     // If the host turns less often, waiting for its next turn would exceed the delay.
     let turns_often = moment.gap() < RING_DELAY;
     let is_within_delay = waiting_since.is_some_and(|since| moment.now < since.plus(RING_DELAY));
-    turns_often && is_within_delay && is_ring_next(core)
+    // After a stall, the shares wait for the pass.
+    turns_often && is_within_delay && is_ring_next(core) && !core.rotation.is_first_unread_waiting()
 }
 
 /// Returns whether the head of the read-ahead queue uses shared memory.
