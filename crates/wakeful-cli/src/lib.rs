@@ -9,6 +9,7 @@ mod credentials;
 mod end;
 mod errors;
 mod help;
+mod hosting;
 mod identity;
 pub mod input;
 mod lines;
@@ -46,7 +47,7 @@ const NAME: &str = "wakeful";
 )]
 enum Task {
     #[command(flatten)]
-    Node(Box<node::flags::Role>),
+    Node(Box<hosting::flags::Role>),
     /// Carry records between plain ZeroMQ sockets and a wakeful channel
     ///
     /// With --from req, each reply gets the envelope of its request. With --from dealer, replies from
@@ -188,11 +189,11 @@ fn run() -> Result<(), Box<dyn Error>> {
             let bridge = bridge::Bridge::open(&flags)?;
             node::run(flags.into_role()?, Some(bridge))
         }
-        Task::Request(flags) => signals::pass_on(call::request::run(&flags)),
-        Task::Send(flags) => signals::pass_on(call::send::run(&flags)),
-        Task::Publish(flags) => signals::pass_on(call::publish::run(flags)),
-        Task::Ping(flags) => signals::pass_on(call::ping::run(&flags)),
-        Task::Bench(flags) => signals::pass_on(call::bench::run(&flags)),
+        Task::Request(flags) => pass_on_signal(call::request::run(&flags)),
+        Task::Send(flags) => pass_on_signal(call::send::run(&flags)),
+        Task::Publish(flags) => pass_on_signal(call::publish::run(flags)),
+        Task::Ping(flags) => pass_on_signal(call::ping::run(&flags)),
+        Task::Bench(flags) => pass_on_signal(call::bench::run(&flags)),
         Task::Watch(arguments) => watch::run(&arguments),
         Task::Keys { output } => credentials::generate(output.as_deref()),
         Task::Completions { shell } => {
@@ -210,4 +211,13 @@ fn one_line(error: &clap::Error) -> String {
     let what = text.split("\n\nUsage:").next().unwrap_or_default();
     let what = what.split("\n\nFor more information").next().unwrap_or_default();
     what.replace("\n\n  tip:", "; tip:").split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Ends the process by the signal that has made a command fail. Only then does Ctrl-C end a shell's loop.
+fn pass_on_signal(outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
+    if let (Err(error), Some(signal)) = (&outcome, signals::caught()) {
+        output::say!("error: {error}");
+        signal_hook::low_level::emulate_default_handler(signal)?;
+    }
+    outcome
 }

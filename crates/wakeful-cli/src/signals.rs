@@ -1,6 +1,5 @@
 //! SIGINT and SIGTERM, for commands that end in order.
 
-use std::error::Error;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,8 +9,6 @@ use std::time::Duration;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
-
-use crate::output::say;
 
 /// The time from a signal to the end of a process that is stuck in a system call.
 const END_TIME_MAX: Duration = Duration::from_secs(20);
@@ -61,13 +58,4 @@ pub fn caught() -> Option<i32> {
 /// Fails after a signal.
 pub fn check() -> Result<(), &'static str> {
     caught().map_or(Ok(()), |_| Err("interrupted"))
-}
-
-/// Ends the process by the signal that has made a command fail. Only then does Ctrl-C end a shell's loop.
-pub fn pass_on(outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
-    if let (Err(error), Some(signal)) = (&outcome, caught()) {
-        say!("error: {error}");
-        low_level::emulate_default_handler(signal)?;
-    }
-    outcome
 }

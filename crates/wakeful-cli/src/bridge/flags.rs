@@ -7,14 +7,14 @@ use clap::{ArgGroup, Args, ValueEnum};
 use wakeful::{BindEndpoint, ChannelName, Endpoint, Generation, MeshName, Rid, Weight};
 
 use crate::errors::usage;
-use crate::node::flags::{
+use crate::hosting::flags::{
     AccessFlags, ClientFlags, CommonFlags, Membership, MeshFlags, ObjectRole, PublisherFlags, Role,
     ServerFlags, SubscriberFlags, generation, topic,
 };
-use crate::node::names::name;
-use crate::node::numbering::NumberingFlags;
-use crate::node::queue::QueueFlags;
-use crate::node::registry::RegistryFlags;
+use crate::hosting::names::name;
+use crate::hosting::numbering::NumberingFlags;
+use crate::hosting::queue::QueueFlags;
+use crate::hosting::registry::RegistryFlags;
 use crate::time;
 
 /// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up. On the direct

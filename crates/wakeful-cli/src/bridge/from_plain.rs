@@ -12,8 +12,8 @@ use super::link::{Link, Own};
 use super::socket::{AnyPlain, Plain};
 use super::zmtp::SocketType;
 use super::{Counts, Direction, Drain, Flags, LAST_RECORDS, TIMEOUT, wait};
+use crate::hosting::pace::Pace;
 use crate::lines::{Line, Lines};
-use crate::node::pace::Pace;
 
 /// How often the bridge asks what its servers have discarded.
 const COUNT_INTERVAL: Duration = Duration::from_millis(250);

@@ -17,7 +17,7 @@ use socket2::{Socket, TcpKeepalive};
 use super::Flags;
 use super::address::{Listener, Remote};
 use super::link::{Link, Own, State};
-use crate::node::pace::Pace;
+use crate::hosting::pace::Pace;
 use crate::output::say;
 
 const LISTENER: Token = Token(0);

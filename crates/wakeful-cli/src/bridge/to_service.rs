@@ -13,9 +13,9 @@ use super::link::parts_of;
 use super::service::Service;
 use super::socket::AnyPlain;
 use super::{Counts, Direction, Drain, Flags, QUEUE_BYTES_MAX, TIMEOUT, zmtp};
+use crate::hosting::answers::{Answer, Answers};
+use crate::hosting::pace::Pace;
 use crate::lines::{Line, Lines};
-use crate::node::answers::{Answer, Answers};
-use crate::node::pace::Pace;
 
 const QUEUE_RECORDS_MAX: usize = 1_000;
 /// How often a busy bridge looks whether callers still wait.

@@ -18,9 +18,9 @@ use crate::call::records::Record;
 use crate::call::timeout::Timeout;
 use crate::call::{Outcome, wait};
 use crate::errors::usage;
+use crate::hosting::names::{known, of_sessions};
+use crate::hosting::registry::{Part, Registry};
 use crate::identity::random_generation;
-use crate::node::names::{known, of_sessions};
-use crate::node::registry::{Part, Registry};
 use crate::signals;
 
 /// The most peers that one error names.

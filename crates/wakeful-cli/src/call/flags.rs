@@ -8,9 +8,9 @@ use wakeful::{ChannelName, Codec, MeshName, Rid, ServerDescriptor};
 use crate::call::caller::Remote;
 use crate::call::timeout::Timeout;
 use crate::connection::ConnectionFlags;
+use crate::hosting::names::name;
+use crate::hosting::registry::RegistryFlags;
 use crate::input;
-use crate::node::names::name;
-use crate::node::registry::RegistryFlags;
 use crate::output::say;
 
 /// Where the peers are, and how to meet them.

@@ -12,11 +12,11 @@ use wakeful::{Engine, Registration};
 
 use crate::credentials::read_allowed;
 use crate::errors::usage;
+use crate::hosting::flags::Role;
+use crate::hosting::pace::Pace;
+use crate::hosting::registry::RegistryFlags;
 use crate::input;
 use crate::lines::{Line, Lines};
-use crate::node::flags::Role;
-use crate::node::pace::Pace;
-use crate::node::registry::RegistryFlags;
 use crate::output::say;
 use crate::tls::TlsFlags;
 

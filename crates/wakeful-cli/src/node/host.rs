@@ -9,16 +9,16 @@ use wakeful::{
 };
 
 use crate::bridge::Bridge;
+use crate::hosting::answers::Answers;
+use crate::hosting::flags::{CommonFlags, Publication};
+use crate::hosting::pace::Pace;
+use crate::hosting::registry::Registry;
 use crate::lines::objects::{self, Certificate, FANOUT, Snapshot, Topic, ms};
 use crate::lines::words::{capital, failed, lost};
 use crate::lines::{Line, Lines, copies_for_line};
 use crate::logger::with_flags;
-use crate::node::answers::Answers;
 use crate::node::files::Files;
-use crate::node::flags::{CommonFlags, Publication};
 use crate::node::once::Once;
-use crate::node::pace::Pace;
-use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
 use crate::output::{self, say};
 use crate::tls::TlsFlags;

@@ -1,18 +1,11 @@
 //! A node that a person or a program can drive. It takes flags, writes one JSON object per line, and reads
 //! commands from standard input. Flags, lines and commands are a contract, which docs/cli.md states.
 
-pub mod answers;
 mod commands;
 mod files;
-pub mod flags;
 mod host;
 mod monitor;
-pub mod names;
-pub mod numbering;
 mod once;
-pub mod pace;
-pub mod queue;
-pub mod registry;
 pub mod roles;
 mod sessions;
 
@@ -23,16 +16,16 @@ use std::time::Instant;
 use wakeful::Engine;
 
 use crate::bridge::Bridge;
+use crate::hosting::flags::{CommonFlags, Role};
+use crate::hosting::pace::Pace;
 use crate::input::{self, Command};
 use crate::lines::Line;
 use crate::logger::{CERTIFICATES, HINTS, Logger, PLAIN_PEERS, STRANGERS};
 use crate::signals;
 use files::Files;
-use flags::{CommonFlags, Role};
 pub use host::RESPONSE_MAX;
 use host::{Node, Sends};
 use monitor::Monitor;
-use pace::Pace;
 
 pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>> {
     signals::catch_after_drain(role.common().drain)?;

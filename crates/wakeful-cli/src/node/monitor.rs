@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Counters, Engine};
 
+use crate::hosting::flags::CommonFlags;
+use crate::hosting::pace::Pace;
 use crate::lines::Line;
-use crate::node::flags::CommonFlags;
 use crate::node::host::Node;
-use crate::node::pace::Pace;
 use crate::output::say;
 
 pub struct Monitor {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use wakeful::{Endpoint, Engine, Event, IntentStatus, RouteState};
 use wakeful_dns::Follower;
 
-use super::pace::Pace;
+use crate::hosting::pace::Pace;
 use crate::logger::with_flags;
 
 /// How long the command waits for a publisher that is not ready.

@@ -10,18 +10,18 @@ use wakeful::{
 };
 use wakeful_dns::Follower;
 
-use crate::identity::random_generation;
-use crate::lines::Line;
-use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
-use crate::node::flags::{
+use crate::hosting::flags::{
     Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
     SessionsFlags, SubscriberFlags,
 };
+use crate::hosting::names::{known, resolved, with_key};
+use crate::hosting::pace::Pace;
+use crate::hosting::registry::{Part, Registry};
+use crate::identity::random_generation;
+use crate::lines::Line;
+use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
 use crate::node::host::{Node, Sends, Sent};
-use crate::node::names::{known, resolved, with_key};
 use crate::node::once::Once;
-use crate::node::pace::Pace;
-use crate::node::registry::{Part, Registry};
 
 /// The time that a mesh node waits for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,10 +11,10 @@ use wakeful::{
 
 use crate::connection::ConnectionFlags;
 use crate::credentials::{FromFile, read_allowed};
-use crate::node::names::name;
-use crate::node::numbering::NumberingFlags;
-use crate::node::queue::QueueFlags;
-use crate::node::registry::RegistryFlags;
+use crate::hosting::names::name;
+use crate::hosting::numbering::NumberingFlags;
+use crate::hosting::queue::QueueFlags;
+use crate::hosting::registry::RegistryFlags;
 use crate::{size, time};
 
 /// The topic of the liveness beacon. Applications cannot use it.
