@@ -108,6 +108,10 @@ impl Engine {
         &self.core
     }
 
+    pub(crate) fn set_calls_waiting(&mut self, calls: usize) {
+        self.core.stats.calls_waiting = calls;
+    }
+
     pub(crate) fn has_deferred(&self) -> bool {
         self.core.sending.is_deferred
     }

@@ -13,6 +13,10 @@ pub use crate::io::Backlog;
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
+pub use crate::layer::{
+    Answer, Answers, Goal, Load, Patience, Rules, Share, Shares, Source, Start, Ticket, WaitQueue,
+    count_unsent, note_wait, place_wait_max,
+};
 pub use crate::logs::deferral::{Deferrable, Deferral};
 use crate::name::ChannelName;
 use crate::protocol::fanout::publishing;
@@ -20,7 +24,6 @@ use crate::requests::ReplyToken;
 use crate::snapshot::Reach;
 #[cfg(feature = "tls")]
 pub use crate::tls::{certified_key, pem, server_verifier, x509};
-pub use crate::waiting::{Ticket, WaitQueue, count_unsent, note_wait, place_wait_max};
 use crate::wire::agreement::Format;
 use crate::wire::numbered::TOPICS_MAX;
 pub use crate::wire::zmtp;

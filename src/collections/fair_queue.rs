@@ -1,9 +1,9 @@
 //! A queue that serves its *flows* round-robin, one item each, and keeps the order within a flow. tokio and Python keep the requests
-//! that wait for a worker in it, with a flow for each caller.
+//! that wait for a worker in it, with a flow for each caller. A *parked* flow gets no turn.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash};
 
 use slab::Slab;
 
@@ -23,6 +23,8 @@ struct Node<T> {
 struct Ends {
     first: usize,
     last: usize,
+    len: usize,
+    is_parked: bool,
 }
 
 /// Items of several flows. It allocates only to grow.
@@ -30,20 +32,28 @@ pub struct FairQueue<T> {
     nodes: Slab<Node<T>>,
     /// The flows that have items.
     flows: HashMap<Flow, Ends, RouteHashes>,
-    /// The same flows, in the order of their turns.
+    /// The same flows, in the order of their turns, or parked.
     turns: VecDeque<Flow>,
+    parked: Vec<Flow>,
+    parked_len: usize,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { nodes: Slab::new(), flows: HashMap::default(), turns: VecDeque::new() }
+        Self {
+            nodes: Slab::new(),
+            flows: HashMap::default(),
+            turns: VecDeque::new(),
+            parked: Vec::new(),
+            parked_len: 0,
+        }
     }
 }
 
 impl<T> FairQueue<T> {
     /// Returns the flow for a name. If two names collide, they only share their turns.
     #[inline]
-    pub fn flow(&self, name: &[u8]) -> Flow {
+    pub fn flow(&self, name: &(impl Hash + ?Sized)) -> Flow {
         Flow(self.flows.hasher().hash_one(name))
     }
 
@@ -67,9 +77,11 @@ impl<T> FairQueue<T> {
             Entry::Occupied(mut ends) => {
                 let last = std::mem::replace(&mut ends.get_mut().last, key);
                 self.nodes[last].next = Some(key);
+                ends.get_mut().len += 1;
+                self.parked_len += usize::from(ends.get().is_parked);
             }
             Entry::Vacant(ends) => {
-                ends.insert(Ends { first: key, last: key });
+                ends.insert(Ends { first: key, last: key, len: 1, is_parked: false });
                 self.turns.push_back(flow);
             }
         }
@@ -94,6 +106,38 @@ impl<T> FairQueue<T> {
         Some(&mut self.nodes[first].item)
     }
 
+    /// Returns the number of items that are not parked.
+    #[inline]
+    pub fn available(&self) -> usize {
+        self.nodes.len() - self.parked_len
+    }
+
+    /// Returns the number of flows that are not parked.
+    pub fn turns(&self) -> usize {
+        self.turns.len()
+    }
+
+    /// Parks the flows whose turn it is, until the first item of one need not wait.
+    #[inline]
+    pub fn park_while(&mut self, must_wait: impl Fn(&T) -> bool) {
+        while self.peek().is_some_and(&must_wait) {
+            let Some(flow) = self.turns.pop_front() else { return };
+            let Some(ends) = self.flows.get_mut(&flow) else { return };
+            ends.is_parked = true;
+            self.parked_len += ends.len;
+            self.parked.push(flow);
+        }
+    }
+
+    /// Gives all parked flows their turns again.
+    pub fn unpark(&mut self) {
+        self.parked_len = 0;
+        for flow in self.parked.drain(..) {
+            self.flows.entry(flow).and_modify(|ends| ends.is_parked = false);
+            self.turns.push_back(flow);
+        }
+    }
+
     /// Passes the turn to the next flow.
     pub fn skip_turn(&mut self) {
         self.turns.rotate_left(usize::from(!self.turns.is_empty()));
@@ -107,6 +151,7 @@ impl<T> FairQueue<T> {
         let Node { item, next } = self.nodes.remove(ends.get().first);
         if let Some(next) = next {
             ends.get_mut().first = next;
+            ends.get_mut().len -= 1;
             self.turns.push_back(flow);
         } else {
             ends.remove();
@@ -114,8 +159,9 @@ impl<T> FairQueue<T> {
         Some(item)
     }
 
-    /// Keeps the items that `is_kept` accepts. The remaining flows keep their turns.
+    /// Keeps the items that `is_kept` accepts. The remaining flows keep their turns, and none stays parked.
     pub fn retain(&mut self, mut is_kept: impl FnMut(&mut T) -> bool) {
+        self.unpark();
         for _ in 0..self.turns.len() {
             let Some(flow) = self.turns.pop_front() else { return };
             let mut next = self.flows.remove(&flow).map(|ends| ends.first);
@@ -134,6 +180,17 @@ impl<T> FairQueue<T> {
 mod tests {
     use super::*;
     use crate::model::with_seeds;
+
+    #[test]
+    fn a_parked_flow_gets_no_turn_and_keeps_its_order() {
+        let mut queue = FairQueue::default();
+        [1, 11, 2].into_iter().for_each(|item| queue.push(Flow(item / 10), item));
+        queue.park_while(|item| *item < 10);
+        queue.push(Flow(0), 3);
+        assert_eq!((queue.len(), queue.available(), queue.pop(), queue.pop()), (4, 1, Some(11), None));
+        queue.unpark();
+        assert_eq!((queue.available(), [(); 3].map(|()| queue.pop())), (3, [1, 2, 3].map(Some)));
+    }
 
     #[test]
     fn it_agrees_with_a_list_of_lists() {

@@ -142,6 +142,8 @@ pub(crate) struct Feed<R> {
     has_record: bool,
     /// Whether it has sent or dropped a record in an envelope without a sequence number.
     has_unnumbered: bool,
+    /// Whether the publisher has sent its latest record with `try_publish`.
+    is_awaited: bool,
     /// Whether the beacon's filter was left out, because the publisher greets, and the empty filter brings beacons anyway.
     lacks_beacon_filter: bool,
     /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
@@ -169,6 +171,7 @@ impl<R: Record> Feed<R> {
             retains: None,
             has_record: false,
             has_unnumbered: false,
+            is_awaited: false,
             ignored: (WatchTime::START, 0),
             source: None,
             run: None,
@@ -214,6 +217,11 @@ impl<R: Record> Feed<R> {
     #[inline]
     pub(crate) fn run(&self) -> Option<u64> {
         self.run
+    }
+
+    #[inline]
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited
     }
 
     /// Returns whether nothing has shown yet that the publisher is more than a plain PUB socket.
@@ -342,7 +350,12 @@ impl<R: Record> Feed<R> {
                 Err(Fault::Malformed)
             }
             Ok((source, _)) if source.channel != channel => Err(Fault::OtherChannel),
-            Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => Ok(content),
+            Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => {
+                if matches!(content, Content::Records { .. } | Content::Unnumbered { .. }) {
+                    self.is_awaited = numbered::is_awaited(envelope);
+                }
+                Ok(content)
+            }
             Ok(_) | Err(EnvelopeError::Malformed) => Err(Fault::Malformed),
         }
     }
@@ -499,7 +512,11 @@ impl<R: Record> Feed<R> {
 
     /// Returns the path of the active feed, if this one is a standby.
     pub(crate) fn stands_by_for(&self, subscriber: &Subscription) -> Option<Path> {
-        subscriber.path_of(self.run.filter(|_| self.is_standby)?)
+        self.active_path(subscriber).filter(|_| self.is_standby)
+    }
+
+    pub(crate) fn active_path(&self, subscriber: &Subscription) -> Option<Path> {
+        subscriber.path_of(self.run?)
     }
 
     pub(crate) fn stand_by(&mut self) {

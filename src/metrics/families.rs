@@ -45,6 +45,12 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     engine(
+        gauge("wakeful_calls_waiting", "Calls of tokio or Python that wait for a peer, room or a place"),
+        |all, emit| {
+            count(emit, all.snapshot.calls_waiting as u64);
+        },
+    ),
+    engine(
         spans("wakeful_turn_duration_seconds", "Duration of a turn, including the handlers that it calls"),
         |all, emit| histogram(emit, &all.turns),
     ),

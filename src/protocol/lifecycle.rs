@@ -296,6 +296,12 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     if is_new {
         core.explain(index, HostEvent::Admitted(peer.clone()));
     }
+    if let Some(topology) =
+        core.table.get(index).filter(|it| !it.is_accepted()).map(|it| core.topologies.get_mut(it.topology))
+    {
+        core.sending.starts += u64::from(topology.started_at.is_none());
+        topology.started_at.get_or_insert(core.watch.moment().now);
+    }
     core.explain(index, HostEvent::Ready { peer, medium: core.medium(index) });
     // The host assumes that a ready peer serves, unless it is told otherwise.
     emit_state(core, index, HostState::Serving);

@@ -41,7 +41,12 @@ impl Places {
 
     /// Returns whether a member with this many `pending` requests is known to have room for another.
     pub(crate) fn has_free(&self, pending: u32) -> bool {
-        pending + self.given_up() < self.limit && !self.is_stuck
+        self.free(pending) > 0
+    }
+
+    /// Returns for how many.
+    pub(crate) fn free(&self, pending: u32) -> u32 {
+        if self.is_stuck { 0 } else { self.limit.saturating_sub(pending + self.given_up()) }
     }
 
     /// Returns whether such a member may get a request, if only as a trial.

@@ -269,6 +269,14 @@ impl<R> Rotation<R> {
         Some(entry)
     }
 
+    /// Notes that the host has paused or resumed one peer of a shared socket. The caller holds its records, and
+    /// [skips its hold](Self::await_room).
+    pub(crate) fn set_peer_paused(&mut self, key: AccountKey, is_paused: bool) {
+        if self.peers.get_mut(key.0).is_some_and(|peer| std::mem::replace(&mut peer.is_paused, is_paused)) {
+            self.note_room(key);
+        }
+    }
+
     /// Notes that replies to this peer have room again. Undoes [`await_room`](Self::await_room).
     pub(crate) fn note_room(&mut self, key: AccountKey) {
         let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.waits_for_room) else { return };
@@ -416,6 +424,7 @@ impl<R> Rotation<R> {
         self.peer(peer).is_some_and(|peer| {
             let socket = &self.sockets[peer.socket];
             socket.is_paused() && (peer.hold.is_some() || socket.is_pause_full())
+                || peer.is_paused && peer.hold.is_some()
         })
     }
 

@@ -246,6 +246,8 @@ pub(super) struct PeerAccount<R> {
     /// The first held record is a request whose reply would not fit into the send queue. So the hold is skipped, and
     /// does not make its socket ready.
     pub(super) waits_for_room: bool,
+    /// Whether the host has paused it alone, on a socket that goes on.
+    pub(super) is_paused: bool,
     /// The number of the last event that the host must get before this peer's next record.
     pub(super) awaited_event: u64,
 }
@@ -263,6 +265,7 @@ impl<R> PeerAccount<R> {
             counters: AccountCounters::default(),
             has_credit: false,
             waits_for_room: false,
+            is_paused: false,
             awaited_event: 0,
         }
     }

@@ -93,6 +93,9 @@ impl fmt::Display for ConnectionStatus {
         if self.host_state != HostState::Serving {
             write!(f, ", {}", self.host_state)?;
         }
+        if self.is_paused {
+            f.write_str(", paused")?;
+        }
         match (self.state, self.has_waiting_successor, self.unhandled) {
             (RouteState::Reconnecting, true, records @ 1..) => {
                 write!(f, ", its next connection waits for {records} unhandled records")?;

@@ -40,6 +40,8 @@ pub struct Snapshot {
     pub leaves_within: Option<Duration>,
     /// Whether the host takes application records.
     pub pressure: Pressure,
+    /// The calls of tokio or Python that wait for a peer, for room, or for a place in a pool.
+    pub calls_waiting: usize,
     /// The number of late turns. Such a turn came later than the engine wanted, and more than 1 s after the
     /// previous turn.
     pub stalls: u64,
@@ -396,6 +398,8 @@ pub struct ConnectionStatus {
     pub held: u64,
     /// The number of turns in which a cap ended the peer's share, for each cap.
     pub capped: Capped,
+    /// Whether a full queue of tokio or Python has paused this peer.
+    pub is_paused: bool,
     /// Whether both ends use flow control. Without it, `flow` shows only what is queued.
     pub has_flow_control: bool,
     /// Windows and queues. Those of a mesh peer are the sums of its two lanes.
@@ -497,6 +501,7 @@ impl Default for Snapshot {
             host: HostState::Preparing,
             leaves_within: None,
             pressure: Pressure::Running,
+            calls_waiting: 0,
             stalls: 0,
             unwatched: Duration::ZERO,
             longest_gap: Duration::ZERO,

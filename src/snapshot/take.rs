@@ -45,6 +45,7 @@ impl Snapshot {
         self.host = core.host.state;
         self.leaves_within = core.host.leaving.map(|leaving| leaving.until.since(now));
         self.pressure = core.host.pressure;
+        self.calls_waiting = core.stats.calls_waiting;
         (self.stalls, self.unwatched, self.longest_gap) =
             (watch.stalls(), watch.unwatched(), watch.longest_gap());
         self.silent = core.table.silent() + core.io.silent();
@@ -365,6 +366,7 @@ impl ConnectionStatus {
             queue_full: 0,
             held: 0,
             capped: Capped::default(),
+            is_paused: false,
             has_flow_control: false,
             flow: FlowStatus::default(),
             blocked: Duration::ZERO,
@@ -400,6 +402,8 @@ impl ConnectionStatus {
         self.queue_full = sent.queue_full;
         self.held = counted.held;
         self.capped = capped(counted);
+        self.is_paused =
+            connection.is_paused || core.topologies.get(connection.topology).paused_for.is_some();
         self.has_flow_control = connection.has_credit();
         self.flow = FlowStatus::default();
         for lane in core.table.pair(connection.id.index()).filter_map(|lane| core.table.get(lane)) {

@@ -310,7 +310,10 @@ impl Core {
 
     /// Returns whether the host has paused a topology, alone or with all others.
     pub(crate) fn is_paused(&self, topology: TopologyIx) -> bool {
-        self.host.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
+        let topology = self.topologies.get(topology);
+        self.host.pressure == Pressure::Paused
+            || topology.pressure == Pressure::Paused
+            || topology.paused_for.is_some()
     }
 
     /// Adds a socket. If the host is paused, the socket is paused before any peer can use it. A new registration has

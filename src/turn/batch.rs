@@ -105,6 +105,7 @@ fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &
     }
     let Some(connection) = core.table.get(index) else { return true };
     if !records::takes_fast_path(&core.topologies, connection, walk.record())
+        || connection.is_paused
         || core.is_paused(connection.topology)
     {
         return true;

@@ -30,6 +30,7 @@ struct FastPath {
     topology: TopologyIx,
     source: Source,
     run: RunIx,
+    is_awaited: bool,
     is_agreed: bool,
     /// The largest record with its topic.
     bytes_max: usize,
@@ -89,6 +90,7 @@ impl FastPath {
             topology: connection.topology,
             source: Source { channel, run: connection.run()? },
             run: sure(connection.feed.as_ref())?.active_run(subscriber)?,
+            is_awaited: connection.feed_is(Feed::is_awaited),
             is_agreed: connection.feed_is(|feed| feed.format() == Format::Agreed),
             bytes_max: if bytes_max == 0 { usize::MAX } else { bytes_max },
         })
@@ -105,7 +107,7 @@ impl FastPath {
         run_bytes: u64,
     ) -> Option<(&'a [u8], Single<'a>)> {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
-        let single = self.source.parse_single(envelope)?;
+        let single = self.source.parse_single(envelope, self.is_awaited)?;
         let connection = sure(core.table.get(self.index))?;
         // A drain must see each frame, to know when the stream is quiet.
         let qualifies = connection.may_deliver()

@@ -241,20 +241,24 @@ fn serve_holder(
     if core.rotation.next_holder(service) != Some((account, index.number())) {
         return;
     }
-    if lacks_room_for_reply(core, account, index) {
+    if must_stay_held(core, account, index) {
         core.rotation.await_room(account);
     } else if let Some(held) = core.rotation.next_held(service) {
         serve_held(core, held, records, host);
     }
 }
 
-/// Returns whether a peer's first held record is a request whose reply would not fit into the send queue.
+/// Returns whether a peer is paused, or its first held record is a request whose reply would not fit into the send queue.
 #[inline]
-fn lacks_room_for_reply(core: &Core, account: AccountKey, index: ConnectionIx) -> bool {
+fn must_stay_held(core: &Core, account: AccountKey, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     // `must_hold` tests the flag, too. Testing it first saves parsing the entry.
-    connection.holds_requests
-        && core.rotation.first_held(account).is_some_and(|entry| connection.must_hold(entry.walk().record()))
+    connection.is_paused
+        || connection.holds_requests
+            && core
+                .rotation
+                .first_held(account)
+                .is_some_and(|entry| connection.must_hold(entry.walk().record()))
 }
 
 /// Handles one held entry: a record, or the rest of a batch. If the peer's share ends within the batch, the
@@ -274,7 +278,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
             break;
         }
         before_record(core, index, host);
-        let lacks_room = core.table.get(index).is_some_and(|connection| connection.must_hold(walk.record()));
+        let lacks_room = core.table.get(index).is_some_and(|it| it.is_paused || it.must_hold(walk.record()));
         let bytes = walk.record().bytes as u64;
         // `may_go_on` charges the record, so it must be asked last.
         if lacks_room || !core.rotation.may_go_on(&loan, bytes) {

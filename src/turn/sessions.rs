@@ -250,7 +250,7 @@ fn note_rest(core: &mut Core, key: Key) -> Rest {
         open.unfinished_since.get_or_insert(core.watch.moment().watched);
     }
     // A flush that makes room clears the overdraft.
-    let has_got_room = open.is_holding && open.overdraft == 0;
+    let has_got_room = open.is_holding && open.overdraft == 0 && !open.is_paused;
     if has_got_room { Rest::Ready } else { Rest::Waits }
 }
 
@@ -330,7 +330,11 @@ fn handle_frames(
         };
         let account = link.account;
         let payload_bytes_max = link.limits.payload_bytes_max;
-        if !link.output.is_empty() && calls::holds_request(core, key, &input[used..]) {
+        let (is_paused, has_output) =
+            (link.open().is_some_and(|open| open.is_paused), !link.output.is_empty());
+        if is_paused && input::holds_for_pause(&mut core.sessions.links[key.index()], &input[used..])
+            || has_output && calls::holds_request(core, key, &input[used..])
+        {
             break;
         }
         match session::parse(&input[used..], payload_bytes_max) {

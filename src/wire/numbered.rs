@@ -43,6 +43,8 @@ const DROPPED: u8 = 4;
 const UNNUMBERED: u8 = 5;
 const CHANGED: u8 = 6;
 const MISSED: u8 = 7;
+/// Added to the kind of records if their publisher waits for its subscribers. Only an agreed connection has it.
+const AWAITED: u8 = 0x80;
 
 /// The channel and the run of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -262,6 +264,7 @@ pub fn parse<'a>(
         let (run, rest) = rest.split_first_chunk()?;
         let (index, rest) = rest.split_first_chunk()?;
         let index = Some(u32::from_be_bytes(*index)).filter(|index| (*index as usize) < TOPICS_MAX)?;
+        let kind = if has_records(kind & !AWAITED) { kind & !AWAITED } else { kind };
         let content = match (kind, topic == STATUS_TOPIC) {
             (RECORDS, _) if topic.len() <= TOPIC_BYTES_MAX => {
                 let first =
@@ -310,8 +313,25 @@ fn count_records(topic: &[u8], envelope: &[u8], bytes_max: usize) -> Option<u32>
 #[inline]
 pub(crate) fn place_of(envelope: &[u8]) -> Option<Place> {
     let (rest, first) =
-        envelope.get(..RECORDS_AT).filter(|it| it[MAGIC.len()] == RECORDS)?.split_last_chunk()?;
+        envelope.get(..RECORDS_AT).filter(|it| it[MAGIC.len()] & !AWAITED == RECORDS)?.split_last_chunk()?;
     Some(Place { topic: u32::from_be_bytes(*rest.last_chunk()?), first: u64::from_be_bytes(*first) })
+}
+
+#[inline]
+fn has_records(kind: u8) -> bool {
+    kind == RECORDS || kind == UNNUMBERED
+}
+
+/// Notes in an envelope of records that its publisher waits for its subscribers.
+#[inline]
+pub(crate) fn mark_awaited(envelope: &mut [u8]) {
+    envelope[MAGIC.len()] |= AWAITED;
+}
+
+/// Returns whether a valid envelope of records has that mark.
+#[inline]
+pub(crate) fn is_awaited(envelope: &[u8]) -> bool {
+    envelope[MAGIC.len()] & AWAITED != 0
 }
 
 /// The content of an envelope with one record.
@@ -323,16 +343,17 @@ pub(crate) struct Single<'a> {
 
 impl Source {
     /// A shortcut of [`parse`] for an envelope of this source with one record, and at most [`ENVELOPE_BYTES_MAX`]. Returns
-    /// `None` for all else. The caller must check the topic with its index, and the size of the record.
+    /// `None` for all else, also unless `is_awaited` is right. The caller must check the topic with its index, and the size of the record.
     #[inline(always)]
-    pub(crate) fn parse_single(self, envelope: &[u8]) -> Option<Single<'_>> {
+    pub(crate) fn parse_single(self, envelope: &[u8], is_awaited: bool) -> Option<Single<'_>> {
         let (&[m0, m1, kind, channel @ ..], rest) = envelope.split_first_chunk::<7>()?;
         let (run, rest) = rest.split_first_chunk()?;
         let (topic, rest) = rest.split_first_chunk()?;
         let first = u64::from_be_bytes(*rest.first_chunk()?);
         let record = batch::cut(envelope, RECORDS_AT)?;
+        let kind = kind ^ if is_awaited { AWAITED } else { 0 };
         let is_own = [m0, m1] == MAGIC
-            && (kind == RECORDS || kind == UNNUMBERED)
+            && has_records(kind)
             && channel == self.channel.to_be_bytes()
             && *run == self.run.to_be_bytes();
         let is_single =

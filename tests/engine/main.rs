@@ -16,6 +16,7 @@ mod fanout;
 mod heap;
 mod hostile;
 mod invalid_calls;
+mod layer;
 mod lifecycle;
 mod liveness;
 mod mesh;

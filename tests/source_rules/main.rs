@@ -18,11 +18,11 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 /// The modules of some folders, lowest first. A module imports only from itself and from those listed before it; `lib.rs`
 /// and `mod.rs` import from all. Modules that `+` joins may import each other. A file such as `closing/notices` has a
 /// rank of its own, apart from its folder.
-const ORDER: [(&str, &str); 11] = [
+const ORDER: [(&str, &str); 12] = [
     (
         "src",
         "rng name keys secret endpoint resolve tls model task clock deadline logs collections wire flow liveness rotation fanout config io error \
-         requests state authority protocol registration host turn snapshot metrics engine waiting internal manual",
+         requests state authority protocol registration host turn snapshot metrics engine layer internal manual",
     ),
     (
         "src/io",
@@ -37,6 +37,7 @@ const ORDER: [(&str, &str); 11] = [
         "certificates retransmission hints shedding plain strangers transfer lifecycle closing/last_call closing/notices calls deadlines session \
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
+    ("src/layer", "source shares answers goal start waiting"),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
     (
         "src/protocol/fanout",
@@ -128,6 +129,33 @@ fn a_module_imports_only_from_modules_listed_before_it() {
     passes(imports, "src/wire/mod.rs", "#[cfg(test)] mod tests { use super::*; use crate::turn::Report; }");
     passes(imports, "src/lib.rs", "pub use engine::Engine; use crate::turn::Report;");
     holds_in_src(imports);
+}
+
+#[test]
+fn the_modules_of_the_interfaces_import_each_other_in_no_circle() {
+    let named = |files: &[(&str, &str)]| circle(files.iter().map(|(path, text)| File::new(path, text)));
+    assert_eq!(named(&[("src/a.rs", "use crate::b::B;"), ("src/b/c.rs", "use crate::{a, d};")]), ["a", "b"]);
+    assert_eq!(named(&[("src/a.rs", "use crate::b::B;"), ("src/b/c.rs", "use crate::{b, d};")]), [""; 0]);
+    for name in ["wakeful-c", "wakeful-cli", "wakeful-py"] {
+        let folder = format!("crates/{name}/");
+        let files = rust_files(&format!("{folder}src"));
+        let circle = circle(files.iter().map(|(path, text)| File::new(&path[folder.len()..], text)));
+        assert!(circle.is_empty(), "{name}: these modules are in a circle, or import from one: {circle:?}");
+    }
+}
+
+/// Returns the modules of a crate that no order can place behind all that they import.
+fn circle(files: impl Iterator<Item = File>) -> Vec<String> {
+    let mut imports = std::collections::BTreeMap::<String, Vec<String>>::new();
+    for file in files.filter(|file| !["src/lib.rs", "src/main.rs"].contains(&file.path.as_str())) {
+        let own = file.path["src/".len()..].split(['/', '.']).next().unwrap();
+        let named = file.named_below("src").into_iter().filter(|it| !file.is_test(it) && it.text != own);
+        imports.entry(own.into()).or_default().extend(named.map(|it| it.text));
+    }
+    while let Some(free) = imports.iter().find(|(_, all)| !all.iter().any(|it| imports.contains_key(it))) {
+        imports.remove(&free.0.clone());
+    }
+    imports.into_keys().collect()
 }
 
 #[test]

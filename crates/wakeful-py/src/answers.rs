@@ -1,18 +1,17 @@
 //! Received requests and their answers. An answer never makes the program wait: if the caller's queue is full, it is
-//! kept until there is room. The engine holds back that caller's further requests meanwhile.
+//! kept until there is room. The inbox holds back that caller's further requests meanwhile.
 
 use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 use pyo3::{PyTraverseError, PyVisit};
-use smallvec::SmallVec;
+use wakeful::internal::Answer;
 use wakeful::{self as w, DeclineReason, SendError};
 
 use crate::arguments::{Parts, SMALL_BYTES_MAX, choose};
-use crate::engine::BaseEngine;
 use crate::errors;
-use crate::events::{Content, Copied, Origin, record};
+use crate::events::{Content, Origin, record};
 use crate::shared::{Shared, lock};
 use crate::values::{Packet, Session};
 
@@ -32,159 +31,30 @@ const REASONS: [(&str, DeclineReason); 13] = [
     ("InternalFailure", DeclineReason::InternalFailure),
 ];
 
-#[derive(Clone, Copy)]
-pub(crate) enum Answer<'a> {
-    Parts(&'a [&'a [u8]]),
-    Decline(DeclineReason),
-    Packet(&'a Packet),
-    Fail(&'a str, &'a str),
-}
-
-enum Kept {
-    Parts(Copied),
-    Decline(DeclineReason),
-    Packet(Packet),
-    Fail(String, String),
-}
-
-impl Answer<'_> {
-    #[inline]
-    fn bytes(self) -> usize {
-        match self {
-            Self::Parts(parts) => parts.iter().map(|part| part.len()).fold(0, usize::saturating_add),
-            Self::Decline(_) => 0,
-            Self::Packet(packet) => packet.bytes(),
-            Self::Fail(code, text) => code.len() + text.len(),
-        }
-    }
-
-    fn send(self, outbox: &mut w::Outbox<'_>, token: w::ReplyToken) -> Result<(), w::ReplyError> {
-        match self {
-            Self::Parts(parts) => outbox.reply(token, parts),
-            Self::Decline(reason) => outbox.decline(token, reason),
-            Self::Packet(packet) => packet.lend(|packet| outbox.session_reply(token, packet)),
-            Self::Fail(code, message) => outbox.session_fail(token, code, message),
-        }
-    }
-}
-
-/// The answers that wait for room.
-pub(crate) struct Unsent {
-    answers: Vec<(w::ReplyToken, Kept, usize)>,
-    bytes: usize,
-    /// Whether the engine has a strict budget.
-    pub(crate) is_strict: bool,
-}
-
-impl Unsent {
-    pub(crate) fn new(is_strict: bool) -> Self {
-        Self { answers: Vec::new(), bytes: 0, is_strict }
-    }
-
-    /// Sends the calls that were deferred. An engine with a strict budget defers none, and leaves what waits to its turns.
-    #[inline]
-    pub(crate) fn flush(&self, outbox: &mut w::Outbox<'_>) {
-        if !self.is_strict {
-            outbox.flush();
-        }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.answers.len()
-    }
-
-    /// Sends an answer, or keeps it while fewer than `bytes_max` wait.
-    pub(crate) fn send(
-        &mut self,
-        outbox: &mut w::Outbox<'_>,
-        token: w::ReplyToken,
-        answer: Answer<'_>,
-        bytes_max: usize,
-    ) -> Result<(), w::ReplyError> {
-        match answer.send(outbox, token) {
-            Err(w::ReplyError { error: SendError::WouldBlock, token }) if self.bytes < bytes_max => {
-                let kept = match answer {
-                    Answer::Parts(parts) => Kept::Parts(Copied::of(parts.iter().copied())),
-                    Answer::Decline(reason) => Kept::Decline(reason),
-                    Answer::Packet(packet) => Kept::Packet(packet.clone()),
-                    Answer::Fail(code, text) => Kept::Fail(code.into(), text.into()),
-                };
-                let bytes = answer.bytes();
-                self.bytes += bytes;
-                self.answers.push((token, kept, bytes));
-                Ok(())
-            }
-            sent => sent,
-        }
-    }
-
-    /// Declines a request that the program will not answer.
-    pub(crate) fn decline(&mut self, engine: &mut w::Engine, token: w::ReplyToken, reason: DeclineReason) {
-        let mut outbox = engine.outbox();
-        if let Err(refused) = self.send(&mut outbox, token, Answer::Decline(reason), usize::MAX) {
-            outbox.forget(refused.token);
-        }
-        self.flush(&mut outbox);
-    }
-
-    pub(crate) fn retry(&mut self, engine: &mut w::Engine) {
-        if self.answers.is_empty() {
-            return;
-        }
-        let mut outbox = engine.outbox();
-        for (token, kept, bytes) in std::mem::take(&mut self.answers) {
-            let sent = match &kept {
-                Kept::Parts(copied) => {
-                    Answer::Parts(&copied.parts().collect::<SmallVec<_, 4>>()).send(&mut outbox, token)
-                }
-                Kept::Decline(reason) => Answer::Decline(*reason).send(&mut outbox, token),
-                Kept::Packet(packet) => Answer::Packet(packet).send(&mut outbox, token),
-                Kept::Fail(code, message) => Answer::Fail(code, message).send(&mut outbox, token),
-            };
-            match sent {
-                Err(w::ReplyError { error: SendError::WouldBlock, token }) => {
-                    self.answers.push((token, kept, bytes));
-                    continue;
-                }
-                Err(refused) => {
-                    let failure = Answer::Decline(DeclineReason::InternalFailure);
-                    if let Err(refused) = self.send(&mut outbox, refused.token, failure, usize::MAX) {
-                        outbox.forget(refused.token);
-                    }
-                }
-                Ok(()) => {}
-            }
-            self.bytes -= bytes;
-        }
-        self.flush(&mut outbox);
-    }
-}
-
 /// The duty to answer one request. If it is dropped, the request is declined.
 pub(crate) struct Duty {
     shared: Arc<Shared>,
     token: Mutex<Option<w::ReplyToken>>,
     /// An engine closes with its last reference, so a request holds one until it is answered. It is locked only under the GIL.
-    engine: Mutex<Option<Py<BaseEngine>>>,
+    engine: Mutex<Option<Py<PyAny>>>,
 }
 
 impl Duty {
-    pub(crate) fn new(engine: &Bound<'_, BaseEngine>, token: w::ReplyToken) -> Self {
+    pub(crate) fn new(engine: &Bound<'_, PyAny>, shared: &Arc<Shared>, token: w::ReplyToken) -> Self {
         Self {
-            shared: Arc::clone(&engine.get().0),
+            shared: Arc::clone(shared),
             token: Mutex::new(Some(token)),
             engine: Mutex::new(Some(engine.clone().unbind())),
         }
     }
 
     /// Returns whether the caller's connection still stands. After an error, the request can still be answered.
-    fn answer(&self, answer: Answer<'_>) -> PyResult<bool> {
+    fn answer(&self, answer: Answer<'_>, is_large: bool) -> PyResult<bool> {
         let is_connected = self.shared.with(|state| {
             let mut slot = lock(&self.token);
             let token = slot.take().ok_or_else(|| errors::state("the request is already answered"))?;
-            let (may_wait, bytes_max) =
-                (state.begin_call(answer.bytes() > SMALL_BYTES_MAX), state.inbox.ceiling_bytes());
-            match state.call(may_wait, |outbox, unsent| unsent.send(outbox, token, answer, bytes_max)) {
+            let may_wait = state.begin_call(is_large);
+            match state.call(may_wait, |outbox, unsent| unsent.send(outbox, token, answer)) {
                 Ok(()) => Ok(true),
                 Err(w::ReplyError {
                     error: SendError::RouteNotConnected(_) | SendError::RequestGone,
@@ -192,7 +62,6 @@ impl Duty {
                 }) => Ok(false),
                 Err(w::ReplyError { error, token }) => {
                     *slot = Some(token);
-                    state.inbox.wants_writable |= error == SendError::WouldBlock;
                     Err(errors::send(error))
                 }
             }
@@ -254,18 +123,18 @@ record!(Request with origin {
 
     /// Answers with 0 to 255 parts. Returns false if the caller's connection has ended.
     ///
-    /// If the caller's queue is full, the engine keeps the reply and sends it later. Once it keeps 64 times
-    /// `inbox_bytes_max` of replies, this raises `WouldBlockError`, and you can try again after the event
-    /// `Writable`.
+    /// If the caller's queue is full, the engine keeps the reply and sends it later. You get no further request of that
+    /// caller meanwhile.
     #[pyo3(signature = (*parts))]
     fn reply(&self, parts: &Bound<'_, PyTuple>) -> PyResult<bool> {
-        self.duty.answer(Answer::Parts(&Parts::read(parts)?.slices()))
+        let parts = Parts::read(parts)?;
+        self.duty.answer(Answer::Parts(&parts.slices()), parts.is_large())
     }
 
     /// Tells the caller why it gets no reply. Returns false if its connection has ended.
     #[pyo3(signature = (reason = "Rejected"))]
     fn decline(&self, reason: &str) -> PyResult<bool> {
-        self.duty.answer(Answer::Decline(choose("reason", reason, &REASONS)?))
+        self.duty.answer(Answer::Decline(choose("reason", reason, &REASONS)?), false)
     }
 
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
@@ -305,13 +174,13 @@ impl SessionRequest {
 
     /// Answers. Returns false if the session has ended.
     fn reply(&self, packet: &Packet) -> PyResult<bool> {
-        self.duty.answer(Answer::Packet(packet))
+        packet.lend(|lent| self.duty.answer(Answer::Packet(lent), packet.bytes() > SMALL_BYTES_MAX))
     }
 
     /// Answers with an error. Returns false if the session has ended.
     #[pyo3(signature = (code, message = ""))]
     fn fail(&self, code: &str, message: &str) -> PyResult<bool> {
-        self.duty.answer(Answer::Fail(code, message))
+        self.duty.answer(Answer::Fail(code, message), message.len() > SMALL_BYTES_MAX)
     }
 
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {

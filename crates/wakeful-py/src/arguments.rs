@@ -12,7 +12,6 @@ use smallvec::SmallVec;
 use wakeful as w;
 
 use crate::errors;
-use crate::values::Tls;
 
 /// A year. Longer times are mistakes, and could overflow a clock.
 const SECONDS_MAX: f64 = 365.0 * 86_400.0;
@@ -133,7 +132,6 @@ arguments! {
     Duration => |name, value| seconds(name, value.extract()?);
     Box<[u8]> => |_, value| Ok(bytes(value)?.as_bytes().into());
     TextOrBytes => |_, value| Ok(Self(text_or_bytes(value)?.as_bytes().into()));
-    w::Tls => |_, value| Ok(value.cast::<Tls>()?.get().0.clone());
     w::ChannelName, w::BindEndpoint, w::Endpoint, wakeful_dns::Name, std::net::IpAddr => |name, value| parse(name, value.extract()?);
     w::Weight => |name, value| Self::new(value.extract()?).map_err(|error| errors::argument(name, error));
     w::Rid => |name, value| Self::new(text_or_bytes(value)?.as_bytes()).map_err(|error| errors::argument(name, error));

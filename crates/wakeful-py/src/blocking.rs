@@ -11,19 +11,17 @@ use wakeful as w;
 
 use crate::arguments::{request_time, time_out};
 use crate::calls::{self, Call, Wait};
+use crate::clock::now;
 use crate::engine::{self, BaseEngine};
 use crate::errors;
 use crate::inbox::Receiver;
-use crate::shared::{Shared, lock};
-use crate::state::{BUDGET, State, now};
+use crate::shared::Shared;
+use crate::state::{BUDGET, State};
 use crate::values::RequestId;
-use crate::waiters::{Destination, Want};
+use crate::waiters::Want;
 
 /// A turn that directly follows a wait has nothing to add.
 const FRESH: Duration = Duration::from_micros(100);
-
-/// A call is tried after so long even if others are ahead of it. The first may be in a signal handler that waits for this one.
-const HELD_MAX: Duration = Duration::from_millis(250);
 
 /// An engine whose calls block. With `thread=True` it also runs while the program does other things.
 /// Any number of threads may use it.
@@ -35,9 +33,6 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 ///
 /// With `strict_budget=True`, no turn takes much longer than `receiving_time_max`. A call that reaches many peers
 /// then writes to only a few, and leaves the rest to later turns or to `flush`. Bursts are not batched.
-///
-/// While packets of sessions fill the inbox, the engine turns only ten times a second, unless a call is waiting.
-/// Sessions with less than the average backlog are spared at the inbox's hard limit, until it holds twice as much.
 ///
 /// Unless you set `inbox_records_max`, the hard limit for published records is 262,144. After a drop it shrinks gradually towards 65,536, so
 /// that a slow program gets fresher records, and it is restored once you have caught up. With `keep_latest`, it is always 256 times
@@ -102,7 +97,7 @@ impl Engine {
     #[pyo3(signature = (to, /, *parts, timeout = None))]
     fn send(&self, to: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>, timeout: Option<f64>) -> PyResult<()> {
         let call = Call::read(to, parts)?;
-        self.insist((to, false), &call, time_out(timeout)?, |state, _| call.send(state))
+        self.insist(to.py(), &call, time_out(timeout)?, |state, wait| call.send(state, wait))
     }
 
     /// Publishes a record once every subscriber of its topic has room, so that no queue drops it. It needs the direct transport.
@@ -213,60 +208,39 @@ impl Engine {
         receiver: Receiver,
     ) -> PyResult<w::RequestId> {
         let (call, timeout) = (Call::read(to, parts)?, request_time(time_out(timeout)?)?);
-        self.insist((to, true), &call, Some(timeout), |state, wait| call.request(state, wait, receiver))
+        self.insist(to.py(), &call, Some(timeout), |state, wait| call.request(state, wait, receiver))
     }
 
     /// Repeats an attempt until it succeeds, or may wait no longer.
     #[inline]
     fn insist<T>(
         &self,
-        (to, is_request): (&Bound<'_, PyAny>, bool),
+        py: Python<'_>,
         call: &Call<'_, '_>,
         timeout: Option<Duration>,
         attempt: impl Fn(&mut State, &mut Wait) -> PyResult<Result<T, w::SendError>>,
     ) -> PyResult<T> {
-        self.0.log_earlier(to.py())?;
-        let (mut place, mut held_since) = (None, None);
+        self.0.log_earlier(py)?;
         let Waiting(_, wait) = &mut Waiting(&self.0, Wait::new(timeout));
-        let destination = || to.hash().map(|hash| (hash, is_request));
         loop {
-            // Only the engine refuses a call, because only then does `Writable` follow.
-            let may_be_held = !lock(&self.0.line).is_empty()
-                && wait.left() != Some(Duration::ZERO)
-                && held_since.is_none_or(|since| now() < since + HELD_MAX);
-            let is_held = may_be_held && destination().map(|to| lock(&self.0.line).holds_back(to))?;
-            held_since = is_held.then(|| held_since.unwrap_or_else(now));
-            let tried = self.0.with(|state| {
-                if is_held {
-                    return Ok(Err((true, wait.begin(), state.inbox.changes)));
+            let tried = self.0.with(|state| match attempt(state, wait)? {
+                Ok(sent) => {
+                    wait.ticket.take().inspect(|ticket| state.end_wait(*ticket, true));
+                    Ok(Ok(sent))
                 }
-                let error = match attempt(state, wait)? {
-                    Ok(sent) => return Ok(Ok(sent)),
-                    Err(error) => error,
-                };
-                let wants_room = matches!(error, w::SendError::WouldBlock | w::SendError::TooManyRequests);
-                call.time_limit(state, error, wait).map(|left| Err((wants_room, left, state.inbox.changes)))
+                Err(error) => call.time_limit(state, error, wait).map(Err),
             });
-            let (wants_room, left, seen) = match tried?? {
-                Ok(sent) => return Ok(sent),
-                Err(refused) => refused,
-            };
-            if let Some(ticket) = wait.ticket {
-                self.0.step(to.py(), left, Want::Place(ticket))?;
-                continue;
+            match (tried??, wait.ticket) {
+                (Ok(sent), _) => return Ok(sent),
+                (Err(left), ticket) => {
+                    ticket.map_or(Ok(()), |ticket| self.0.step(py, left, Want::Turn(ticket)))?
+                }
             }
-            let destination = destination()?;
-            if !wants_room {
-                place = None;
-            } else if lock(&self.0.line).wait(destination, !is_held) {
-                place.get_or_insert_with(|| Place(&self.0, destination));
-            }
-            self.0.step(to.py(), left, Want::Change(seen))?;
         }
     }
 }
 
-/// The wait of a blocking call. When it is dropped, the next request for a pool may try.
+/// The wait of a blocking call. When it is dropped, the next call may try.
 struct Waiting<'a>(&'a Shared, Wait);
 
 impl Drop for Waiting<'_> {
@@ -274,19 +248,7 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.1.ticket {
             // In a closed engine, all calls end anyway.
-            let _ = self.0.with(|state| state.leave_pool(ticket));
-        }
-    }
-}
-
-/// A call's place in the line. When it is dropped, the next call may try.
-struct Place<'a>(&'a Shared, Destination);
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        if lock(&self.0.line).leave(self.1) {
-            // In a closed engine, all calls end anyway.
-            let _ = self.0.with(State::note_change);
+            let _ = self.0.with(|state| state.end_wait(ticket, false));
         }
     }
 }

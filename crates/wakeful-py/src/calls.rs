@@ -1,19 +1,19 @@
 //! One attempt to send a message, a request or a published record, and how long a refused call may wait. All forms use both.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 use smallvec::SmallVec;
-use wakeful::internal::{Ticket, count_unsent, note_wait, place_wait_max};
+use wakeful::internal::{Goal, Source, Ticket, count_unsent, note_wait, place_wait_max};
 use wakeful::{self as w, SendError};
 
 use crate::arguments::{self, Parts, parse};
+use crate::clock::now;
 use crate::errors;
 use crate::inbox::Receiver;
-use crate::state::{State, now};
+use crate::state::State;
 use crate::values::{Packet, Peer, Session, Target};
 
 /// A call without a time-out waits so long for a peer to become ready.
@@ -30,9 +30,8 @@ enum Form<'a, 'py> {
     Published(&'a Topic, Parts<'py>),
 }
 
-/// The destination of `publish_wait`. Calls for the same topic wait in one line.
-#[pyclass(frozen, eq, hash, module = "wakeful._native")]
-#[derive(PartialEq, Hash)]
+/// The destination of `publish_wait`.
+#[pyclass(frozen, module = "wakeful._native")]
 pub(crate) struct Topic {
     channel: w::ChannelName,
     name: SmallVec<u8, 16>,
@@ -90,29 +89,39 @@ impl<'a, 'py> Call<'a, 'py> {
         Ok(Self(Form::Record(destination, Parts::read(parts)?)))
     }
 
+    /// Tries a message, unless it must wait for older ones. The caller must end that wait with `State::end_wait`.
     #[inline]
-    pub(crate) fn send(&self, state: &mut State) -> PyResult<Result<(), SendError>> {
+    pub(crate) fn send(&self, state: &mut State, wait: &mut Wait) -> PyResult<Result<(), SendError>> {
         let may_wait = state.begin_call(true);
         let mut last = state.channel.take();
         let sent = match &self.0 {
-            // Only this call of the engine lets a message join a frame without a system call.
-            Form::Record(to, parts) if may_wait => state.engine.send(to.target(&mut last)?, &parts.slices()),
             Form::Record(to, parts) => {
-                let to = to.target(&mut last)?;
-                state.call(may_wait, |outbox, _| outbox.send(to, &parts.slices()))
+                let (to, parts) = (to.target(&mut last)?, &parts.slices());
+                wait.in_order(
+                    state,
+                    Goal::Call { to, parts, is_request: false, timeout: wait.timeout },
+                    |state| {
+                        // Only this call of the engine lets a message join a frame without a system call.
+                        if may_wait {
+                            state.engine.send(to, parts)
+                        } else {
+                            state.call(may_wait, |outbox, _| outbox.send(to, parts))
+                        }
+                    },
+                )
             }
-            Form::Packet(to, packet) => {
+            Form::Packet(to, packet) => wait.in_order(state, Goal::Session(*to, false), |state| {
                 state.call(may_wait, |outbox, _| packet.get().lend(|packet| outbox.push(*to, packet)))
-            }
-            Form::Published(to, parts) => {
+            }),
+            Form::Published(to, parts) => wait.in_order(state, Goal::Topic(&to.channel, &to.name), |state| {
                 state.call(may_wait, |outbox, _| outbox.try_publish(&to.channel, &to.name, &parts.slices()))
-            }
+            }),
         };
         state.channel = last;
         Ok(sent)
     }
 
-    /// Tries a request, unless it must wait for older ones in a pool. The caller must end that wait with `State::leave_pool`.
+    /// Does the same for a request.
     pub(crate) fn request(
         &self,
         state: &mut State,
@@ -125,26 +134,38 @@ impl<'a, 'py> Call<'a, 'py> {
         let mut last = state.channel.take();
         let sent = match &self.0 {
             Form::Record(to, parts) => {
-                let (to, waited) = (to.target(&mut last)?, wait.waited());
-                wait.in_order(state, to, |state| {
-                    state.call(may_wait, |outbox, _| {
-                        let request = outbox.request(to, &parts.slices(), timeout)?;
-                        waited.inspect(|waited| note_wait(outbox, request, *waited));
-                        Ok(request)
-                    })
-                })
+                let (to, parts, waited) = (to.target(&mut last)?, &parts.slices(), wait.waited());
+                wait.in_order(
+                    state,
+                    Goal::Call { to, parts, is_request: true, timeout: wait.timeout },
+                    |state| {
+                        state.call(may_wait, |outbox, _| {
+                            let request = outbox.request(to, parts, timeout)?;
+                            waited.inspect(|waited| note_wait(outbox, request, *waited));
+                            Ok(request)
+                        })
+                    },
+                )
             }
-            Form::Packet(to, packet) => state.call(may_wait, |outbox, _| {
-                packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
+            Form::Packet(to, packet) => wait.in_order(state, Goal::Session(*to, true), |state| {
+                state.call(may_wait, |outbox, _| {
+                    packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
+                })
             }),
             Form::Published(..) => Err(SendError::Unsupported),
         };
         state.channel = last;
-        state.inbox.wants_place |= sent == Err(SendError::TooManyRequests);
-        if let Ok(request) = sent {
-            state.inbox.pending.insert(request, receiver);
+        let Ok(request) = sent else { return Ok(sent) };
+        state.inbox.pending.insert(request, receiver);
+        if state.inbox.has_paused() {
+            let outbox = &mut state.engine.outbox();
+            let callee = if let Form::Packet(to, _) = self.0 {
+                Some(Source::Session(to))
+            } else {
+                Source::of_callee(outbox, request)
+            };
+            state.inbox.review_pauses(callee, outbox);
         }
-        state.regulate();
         Ok(sent)
     }
 
@@ -159,6 +180,8 @@ impl<'a, 'py> Call<'a, 'py> {
             matches!(self.0, Form::Packet(..) | Form::Record(Destination::Target(w::Target::Peer(_)), _));
         let (unrouted, left) = (wait.unrouted.take(), wait.begin());
         let left = match error {
+            // Its time ran out during the attempt.
+            _ if wait.ticket.is_none() => Some(Duration::ZERO),
             SendError::WouldBlock | SendError::TooManyRequests => left,
             SendError::RouteNotConnected(_) if !is_fixed => {
                 let since = *wait.unrouted.insert(unrouted.unwrap_or_else(now));
@@ -166,7 +189,8 @@ impl<'a, 'py> Call<'a, 'py> {
             }
             _ => Some(Duration::ZERO),
         };
-        let until_cut = wait.until_cut();
+        let is_in_pool = wait.ticket.is_some_and(|ticket| state.inbox.waiting.is_in_pool(ticket));
+        let until_cut = wait.until_cut().filter(|_| is_in_pool);
         if let (SendError::WouldBlock, Some(Duration::ZERO), Form::Record(to, _)) =
             (error, until_cut, &self.0)
         {
@@ -228,7 +252,7 @@ pub(crate) struct Wait {
     /// The seconds after which the call must be tried again at the latest.
     #[pyo3(get)]
     pub(crate) seconds: Option<f64>,
-    /// Its position among the requests that wait for a pool.
+    /// Its position among the calls that wait.
     pub(crate) ticket: Option<Ticket>,
 }
 
@@ -263,48 +287,33 @@ impl Wait {
 
     /// Returns how much longer a request to a pool may wait for a place.
     fn until_cut(&self) -> Option<Duration> {
-        Some(place_wait_max(self.ticket.and(self.timeout)?).saturating_sub(self.waited().unwrap_or_default()))
+        Some(place_wait_max(self.timeout?).saturating_sub(self.waited().unwrap_or_default()))
     }
 
-    /// Calls `send`, unless the request is for a pool and it is not its turn. If such a request has to wait, it has a ticket.
+    /// Makes a call, unless it is not its turn. If it has to wait, it has a ticket afterwards.
     #[inline]
-    fn in_order(
+    fn in_order<T>(
         &mut self,
         state: &mut State,
-        to: w::Target<'_>,
-        send: impl FnOnce(&mut State) -> Result<w::RequestId, SendError>,
-    ) -> Result<w::RequestId, SendError> {
-        if (self.ticket.is_some() || !state.inbox.pools.is_empty())
-            && let Some(error) = self.join(state, to).and_then(|ticket| state.inbox.pools.holds_back(ticket))
-        {
-            return Err(error);
+        goal: Goal<'_>,
+        call: impl FnOnce(&mut State) -> Result<T, SendError>,
+    ) -> Result<T, SendError> {
+        let is_alone = self.ticket.is_none() && state.inbox.waiting.is_clear(&state.engine);
+        // A message whose time is over asks the engine itself, because only that refusal is followed by `Writable`.
+        let is_last = |wait: &Self| {
+            !matches!(goal, Goal::Call { is_request: true, .. }) && wait.left() == Some(Duration::ZERO)
+        };
+        if !is_alone && !is_last(self) {
+            let error = state.inbox.waiting.holds_back(&mut state.engine, goal, &mut self.ticket, &());
+            state.wake_waiting();
+            error.map_or(Ok(()), Err)?;
         }
-        send(state).inspect_err(|error| {
-            // Later requests take on the line's error, so it must be no fault of this one.
-            if !matches!(
-                error,
-                SendError::WouldBlock | SendError::TooManyRequests | SendError::RouteNotConnected(_)
-            ) {
-                return;
-            }
-            if let Some(ticket) = self.ticket.or_else(|| self.join(state, to)) {
-                state.inbox.pools.block(ticket, *error);
-                state.followers.wake(&state.inbox);
+        call(state).inspect_err(|error| {
+            if goal.outlasts(*error) && !is_last(self) {
+                state.inbox.waiting.refuse(&mut state.engine, goal, &mut self.ticket, &(), *error);
+                state.wake_waiting();
             }
         })
-    }
-
-    /// Joins the requests that wait for a pool, if the target is one.
-    #[cold]
-    fn join(&mut self, state: &mut State, to: w::Target<'_>) -> Option<Ticket> {
-        let thread = state.bell.is_none().then(|| thread::current().id());
-        if self.ticket.is_none() && thread.is_some() {
-            // A signal handler must not wait for the call that it has interrupted. That one joins again, with its ticket.
-            state.inbox.pools.retain(|other| *other != thread);
-        }
-        self.ticket = state.inbox.pools.join(&state.engine, to, self.ticket, thread);
-        state.followers.wake(&state.inbox);
-        self.ticket
     }
 }
 

@@ -3,54 +3,19 @@
 use std::time::{Duration, Instant};
 
 use wakeful as w;
-use wakeful::internal::{self, Backlog as Undelivered};
+use wakeful::internal;
 
+use crate::clock::now;
 use crate::logs::{self, Line};
-use crate::state::{Backlog, State, now};
+use crate::state::State;
 
 /// A close without a time-out gives up a backlog that has not moved for so long.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for published records. A slow subscriber reads in large steps, and gives no sign of life between them: with
-/// `backpressure` and a handler of 20 ms, it takes 10 s to empty half of its inbox. So it gets as long as any silent peer.
+/// The same for published records. A slow subscriber reads in large steps, and gives no sign of life between them: its
+/// kernel and its inbox take in more only when much has left. So it gets as long as any silent peer.
 const FEED_TIMEOUT: Duration = Duration::from_secs(15);
 /// It looks at the backlog, at signals and at the other engines of the process so often.
 const SLICE: Duration = Duration::from_millis(10);
-
-/// How far the close has come. The engine keeps this, so that one wait can continue another.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Progress {
-    backlog: Backlog,
-    /// What the close still waits to see reach its peer's machine, if the engine has subscribers. They confirm nothing, so only TCP's
-    /// acknowledgements show that they read, and that they have all.
-    undelivered: Undelivered,
-    /// The fewest undelivered bytes since the backlog last moved.
-    bytes_least: u64,
-    /// The accepted sessions that may not have read all yet.
-    sessions: usize,
-    /// When any of these last moved.
-    moved_at: Option<Instant>,
-    /// If the wait has ended by itself, what it has left of its time-out.
-    time_left: Option<Duration>,
-    /// The received messages that the close has given up.
-    untaken: u64,
-}
-
-impl Progress {
-    /// Notes what is left now. Growth is no movement, because each beacon adds to the queue of a frozen subscriber. Nor is
-    /// a fall that only undoes such growth, as when another subscriber acknowledges its beacon.
-    fn note(&mut self, backlog: Backlog, undelivered: Undelivered, sessions: usize) {
-        let has_moved = self.moved_at.is_none()
-            || backlog.queued < self.backlog.queued
-            || backlog.pending != self.backlog.pending
-            || undelivered.published_written != self.undelivered.published_written
-            || undelivered.bytes < self.bytes_least
-            || sessions != self.sessions;
-        if has_moved {
-            (self.moved_at, self.bytes_least) = (Some(now()), undelivered.bytes);
-        }
-        (self.backlog, self.undelivered, self.sessions) = (backlog, undelivered, sessions);
-    }
-}
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Step {
@@ -74,8 +39,7 @@ impl Linger {
     /// Runs the engine for a moment.
     pub(crate) fn step(&self, state: &mut State) -> Step {
         // A pause would keep a peer waiting that closes, too, and for which this engine waits.
-        state.closing.untaken += state.inbox.give_up(&mut state.engine, &mut state.unsent);
-        state.regulate();
+        state.closing.untaken += state.inbox.give_up(&mut state.engine);
         state.settle();
         let backlog = state.backlog();
         let may_wait = self.timeout != Some(Duration::ZERO);
@@ -101,7 +65,7 @@ impl Linger {
         if now() >= deadline {
             return Step::TimedOut;
         }
-        for end in &state.inbox.pausable {
+        for end in &state.inbox.ends {
             // Callers should stop. This fails only for a client, and after a stop.
             let _ = state.engine.drain_registration(end, None);
         }
@@ -123,7 +87,7 @@ pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
         Some(time) => internal::stop_for_good(engine, time, inbox),
         None => engine.stop(inbox),
     });
-    let untaken = progress.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
+    let untaken = progress.untaken + state.inbox.give_up(&mut state.engine);
     let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
     let (unhandled, dropped) =
         (counters.unhandled, counters.published_dropped.saturating_sub(counters.published_replaced));

@@ -37,12 +37,6 @@ impl Notice {
         Self("Stopped", vec![replies, requests, Field::Flag(is_complete)])
     }
 
-    pub(crate) fn peer(&self) -> Option<&w::Peer> {
-        self.1
-            .iter()
-            .find_map(|field| if let Field::Peer(Some(peer)) = field { Some(&*peer.0) } else { None })
-    }
-
     pub(crate) fn into_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
         static EVENTS: pyo3::sync::PyOnceLock<Py<PyModule>> = pyo3::sync::PyOnceLock::new();
         let events = EVENTS.get_or_try_init(py, || py.import("wakeful.events").map(Bound::unbind))?;

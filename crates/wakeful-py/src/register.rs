@@ -179,7 +179,7 @@ pub(crate) fn not_for(role: &str) -> PyErr {
     errors::argument("role", format_args!("a {role} has no such setting"))
 }
 
-/// Completes a new registration: it obeys the inbox, and dials. If that fails, it is taken back.
+/// Completes a new registration: it dials. If that fails, it is taken back.
 pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Name>>) -> PyResult<()> {
     if let Err(error) = remotes.map_or(Ok(()), |remotes| dial(state, &end, remotes)) {
         let _ = state.engine.unregister(&end);
@@ -187,8 +187,7 @@ pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Na
     }
     state.forbid_early_accepts();
     if !matches!(end, Registration::Subscriber(_)) {
-        state.inbox.pausable.push(end);
-        state.inbox.regulate(&mut state.engine.outbox());
+        state.inbox.ends.push(end);
     }
     Ok(())
 }

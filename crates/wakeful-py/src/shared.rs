@@ -2,6 +2,8 @@
 //!
 //! No Python code runs while the lock is held. So a signal handler, a finalizer or a handler of `logging` may make calls.
 
+use std::cell::Cell;
+use std::collections::HashMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::mpsc::Sender;
@@ -14,15 +16,18 @@ use pyo3::prelude::*;
 use wakeful as w;
 use wakeful::internal::has_deferred;
 
+use crate::clock::now;
 use crate::closing::{self, Linger, Step};
-use crate::state::{self, REST, State};
-use crate::waiters::{Line, Want};
+use crate::state::{self, State};
+use crate::waiters::Want;
 use crate::{errors, logs};
 
 /// The engine's own thread takes over when the program has made no call for so long.
 const HANDOVER: Duration = Duration::from_millis(1);
 /// A signal that comes just before a wait, or goes to another thread, does not end it. So waits are cut into slices.
 const SLICE: Duration = Duration::from_millis(250);
+/// Only the main thread runs signal handlers, so the others sleep for longer. Each wake-up interrupts the leader.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 const LEVELS_APART: Duration = Duration::from_secs(1);
 
 /// The engine's own thread asks so often whether a backlog is gone, because the answer walks all connections.
@@ -64,6 +69,21 @@ pub(crate) fn close_all(py: Python<'_>) -> PyResult<()> {
     result
 }
 
+fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
+    thread_local! {
+        /// The answer, and the number of forks before it. The thread that forks becomes the child's main thread.
+        static KNOWN: Cell<Option<(bool, u32)>> = const { Cell::new(None) };
+    }
+    if let Some((is_main, _)) = KNOWN.get().filter(|(_, forks)| *forks == FORKS.load(Relaxed)) {
+        return Ok(is_main);
+    }
+    let threading = py.import("threading")?;
+    let is_main =
+        threading.call_method0("main_thread")?.getattr("ident")?.eq(threading.call_method0("get_ident")?)?;
+    KNOWN.set(Some((is_main, FORKS.load(Relaxed))));
+    Ok(is_main)
+}
+
 fn engines() -> Vec<Arc<Shared>> {
     lock(&ENGINES).iter().filter_map(Weak::upgrade).collect()
 }
@@ -83,9 +103,7 @@ pub(crate) struct Shared {
     is_log_overdue: AtomicBool,
     pub(crate) is_woken: AtomicBool,
     /// The threads that sleep beside the leader. It is locked only under the GIL.
-    sleepers: Mutex<Vec<Thread>>,
-    /// The same holds for this.
-    pub(crate) line: Mutex<Line>,
+    sleepers: Mutex<HashMap<ThreadId, Thread>>,
     this: Weak<Self>,
     thread: OnceLock<Thread>,
     /// Whether the thread always stands in. Otherwise it does only while `may_have_backlog`.
@@ -126,7 +144,6 @@ impl Shared {
             is_log_overdue: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             sleepers: Mutex::default(),
-            line: Mutex::default(),
             this: Weak::clone(this),
             thread: OnceLock::new(),
             has_thread,
@@ -226,7 +243,7 @@ impl Shared {
         let result = self.with(|state| {
             state.may_have_logged = true;
             let result = work(state);
-            state.unblock_pools();
+            state.note_change();
             result
         })?;
         self.log(py)?;
@@ -236,12 +253,17 @@ impl Shared {
     /// Waits without the GIL until there is work, and does it, unless another thread does. Returns at once if the wish is met,
     /// which closes the gap in which another thread may have done that work. Then runs Python's signal handlers.
     pub(crate) fn step(&self, py: Python<'_>, timeout: Option<Duration>, want: Want) -> PyResult<()> {
-        let timeout = timeout.map_or(SLICE, |timeout| timeout.min(SLICE));
+        let at_most = |limit| timeout.map_or(limit, |timeout| timeout.min(limit));
+        // This can release the GIL, so it comes before the decision.
+        let slice = if self.has_leader() && !is_main_thread(py)? { SLEEP_MAX } else { SLICE };
         // The GIL keeps a second leader from beginning between the check and the count.
-        let stepped =
-            if self.has_leader() { self.follow(py, timeout, want) } else { self.lead(py, timeout, want) };
+        let stepped = if self.has_leader() {
+            self.follow(py, at_most(slice), want)
+        } else {
+            self.lead(py, at_most(SLICE), want)
+        };
         if !self.has_leader() {
-            lock(&self.sleepers).iter().take(1).for_each(Thread::unpark);
+            lock(&self.sleepers).values().take(1).for_each(Thread::unpark);
         }
         stepped?;
         self.log(py)?;
@@ -271,13 +293,13 @@ impl Shared {
     #[cold]
     fn follow(&self, py: Python<'_>, timeout: Duration, want: Want) -> PyResult<()> {
         let add = |state: &mut State| (!want.is_met(&state.inbox)).then(|| state.followers.add(want));
-        let (Some(follower), end) = (self.with(add)?, state::now() + timeout) else { return Ok(()) };
-        lock(&self.sleepers).push(follower.thread.clone());
+        let (Some(follower), end) = (self.with(add)?, now() + timeout) else { return Ok(()) };
+        lock(&self.sleepers).insert(follower.thread.id(), follower.thread.clone());
         while self.has_leader() && !follower.is_met.load(SeqCst) && !self.is_woken_for(want) {
-            let Some(left) = end.checked_duration_since(state::now()) else { break };
+            let Some(left) = end.checked_duration_since(now()) else { break };
             py.detach(|| thread::park_timeout(left));
         }
-        lock(&self.sleepers).retain(|thread| thread.id() != follower.thread.id());
+        lock(&self.sleepers).remove(&follower.thread.id());
         Ok(())
     }
 
@@ -336,7 +358,7 @@ impl Shared {
         self.check()?;
         self.is_woken.store(true, SeqCst);
         self.waker.wake();
-        lock(&self.sleepers).iter().for_each(Thread::unpark);
+        lock(&self.sleepers).values().for_each(Thread::unpark);
         Ok(())
     }
 
@@ -355,7 +377,7 @@ impl Shared {
     pub(crate) fn begin_close(&self) {
         self.is_closed.store(true, SeqCst);
         self.unpark();
-        lock(&self.sleepers).iter().for_each(Thread::unpark);
+        lock(&self.sleepers).values().for_each(Thread::unpark);
     }
 
     /// Refuses all further calls, and waits for the backlog. Fails if a signal handler raises.
@@ -405,7 +427,7 @@ impl Shared {
         }
         if let Some(state) = self.state.try_lock().as_deref_mut().ok().and_then(Option::as_deref_mut) {
             if state.inbox.is_crowded() {
-                return state.keep_alive(state::now());
+                return state.keep_alive(now());
             }
             // Its next wait reports a failed poller.
             let _ = state.turn(Some(state::BUDGET));
@@ -415,7 +437,7 @@ impl Shared {
 
     /// The engine's own thread. It runs the loop whenever the program does not, so a busy program pays for no handover.
     fn stand_in(&self) {
-        let mut watch = Watch { asks_at: state::now(), seen: (0, 0), moved_at: state::now() };
+        let mut watch = Watch { asks_at: now(), seen: (0, 0), moved_at: now() };
         while !self.is_closed() {
             if !self.has_thread && !self.may_have_backlog.load(SeqCst) {
                 thread::park();
@@ -446,11 +468,6 @@ impl Shared {
                 self.may_have_backlog.store(false, SeqCst);
                 break;
             }
-            let is_resting = state.inbox.wants_rest();
-            if is_resting && state::now().saturating_duration_since(state.turned_at) < REST {
-                state.engine.flush();
-                break;
-            }
             if state.step(wait_max).is_err() {
                 return;
             }
@@ -475,9 +492,9 @@ struct Watch {
 impl Watch {
     /// Returns how long the helper may wait before its next turn, or `None` if its work is done.
     fn next_wait(&mut self, state: &mut State) -> Option<Duration> {
-        state.accepts_until = state.accepts_until.filter(|until| *until > state::now());
+        state.accepts_until = state.accepts_until.filter(|until| *until > now());
         if let Some(until) = state.accepts_until {
-            return Some(until.saturating_duration_since(state::now()));
+            return Some(until.saturating_duration_since(now()));
         }
         // Turns would answer probes, and so hide an event loop that hangs.
         if state.bell.is_some() {
@@ -491,7 +508,7 @@ impl Watch {
 
     /// Returns whether nothing waits to be sent, and no confirmation is likely to come.
     fn is_over(&mut self, state: &mut State) -> bool {
-        let now = state::now();
+        let now = now();
         if now < self.asks_at {
             return false;
         }

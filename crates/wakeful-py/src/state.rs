@@ -7,15 +7,15 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use wakeful as w;
-use wakeful::internal::{Ticket, has_deferred};
+use wakeful::internal::{Answers, Ticket, has_deferred};
 use wakeful_dns::Follower;
 
-use crate::answers::Unsent;
-use crate::closing::Progress;
+use crate::clock::now;
 use crate::inbox::Inbox;
 use crate::logs;
 use crate::notices::Notice;
-use crate::waiters::Followers;
+use crate::progress::{Backlog, Progress};
+use crate::waiters::{Followers, Want};
 
 /// Calls that follow each other within this time are a burst. A debug build needs more than 20 µs for each call, and would
 /// never batch with the shorter time.
@@ -25,7 +25,7 @@ const BURST_CALLS: u32 = 4;
 /// A call turns the engine if nothing else has for so long.
 const TURN_GAP: Duration = Duration::from_millis(5);
 /// The same, while events wait, unless requests among them could be shed.
-pub(crate) const REST: Duration = Duration::from_millis(100);
+const REST: Duration = Duration::from_millis(100);
 /// The time for receiving what has piled up.
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
 /// The same, if the program would otherwise take a record that a newer one should replace.
@@ -34,34 +34,18 @@ const CATCH_UP: Duration = Duration::from_millis(20);
 /// a longer sleep would lose the records of late subscribers. With more, a program that hangs would seem alive for longer.
 const ACCEPT_TIME: Duration = Duration::from_secs(5);
 
-#[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
-#[inline]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
-
-/// What calls have accepted, and their peers do not have yet.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Backlog {
-    /// A sum of bytes and records that have not left. It only tells whether there are any, and whether they move.
-    pub(crate) queued: u64,
-    /// The messages whose confirmation can still come.
-    pub(crate) pending: u64,
-    /// Whether a publisher on the direct transport has subscribers.
-    pub(crate) has_subscribers: bool,
-}
-
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct State {
     pub(crate) engine: w::Engine,
     pub(crate) inbox: Inbox,
-    pub(crate) unsent: Unsent,
     /// The tokens of requests that Python has dropped without an answer.
     abandoned: Receiver<w::ReplyToken>,
     pub(crate) names: HashMap<w::Registration, Follower>,
     /// The subscribers that dial only one family of addresses of each name.
     pub(crate) of_one_family: Vec<w::Registration>,
     pub(crate) followers: Followers,
+    /// The calls of an event loop whose turn has come.
+    pub(crate) woken: Vec<u64>,
     pub(crate) lines: Vec<logs::Line>,
     /// When the levels of `logging` were last read.
     pub(crate) levelled_at: Instant,
@@ -91,20 +75,20 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(
         engine: w::Engine,
-        inbox: Inbox,
+        mut inbox: Inbox,
         abandoned: Receiver<w::ReplyToken>,
         is_strict: bool,
     ) -> Self {
         let now = now();
+        inbox.is_strict = is_strict;
         Self {
             engine,
             inbox,
-            unsent: Unsent::new(is_strict),
             abandoned,
             names: HashMap::new(),
             of_one_family: Vec::new(),
             followers: Followers::default(),
-
+            woken: Vec::new(),
             lines: Vec::new(),
             levelled_at: now,
             may_have_logged: false,
@@ -125,14 +109,13 @@ impl State {
 
     /// Waits for work, and does it.
     pub(crate) fn step(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
-        let until_check = self.inbox.check_at().map(|at| at.saturating_duration_since(now()));
+        let until_check = self.inbox.due_at(&self.engine).map(|at| at.saturating_duration_since(now()));
         self.engine.wait(timeout.into_iter().chain(until_check).min())?;
         self.turn(None)
     }
 
     /// Runs one turn, or as many as the budget and the inbox allow.
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
-        let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
         let mut report = self.engine.turn(&mut self.inbox);
         let mut has_read = report.records > 0;
@@ -144,22 +127,10 @@ impl State {
         self.follow_names();
         self.settle();
         let turned_at = now();
-        if self.inbox.check_at().is_some_and(|at| at <= turned_at) {
-            self.inbox.check_requests(&mut self.engine);
-            self.regulate();
-            self.unsent.flush(&mut self.engine.outbox());
-        }
-        let is_new = self.inbox.has_changed;
-        self.inbox.changes += u64::from(is_new);
-        if !self.inbox.pools.is_empty() {
-            self.inbox.pools.follow(&self.engine);
-            // A worker's weight can change without an event, but not without a record.
-            self.inbox
-                .pools
-                .unblock(|error| is_new || has_read && matches!(error, w::SendError::RouteNotConnected(_)));
-        }
-        self.inbox.has_changed |= had_changed;
-        self.followers.wake(&self.inbox);
+        self.inbox.run_timers(&mut self.engine, turned_at);
+        self.inbox.waiting.follow(&mut self.engine, has_read);
+        self.wake_waiting();
+        self.followers.follow(&self.inbox);
         (self.turned_at, self.burst, self.may_have_logged) = (turned_at, 0, true);
         self.has_hint |= logs::collect(&mut self.lines);
         report.polled()
@@ -186,52 +157,55 @@ impl State {
         std::mem::take(&mut self.may_have_backlog) && (self.bell.is_none() || has_deferred(&self.engine))
     }
 
-    /// Sends the answers that are owed.
+    /// Declines the requests that Python has dropped.
     pub(crate) fn settle(&mut self) {
-        if self.inbox.has_changed {
-            self.unsent.retry(&mut self.engine);
-        }
         for token in self.abandoned.try_iter() {
-            self.unsent.decline(&mut self.engine, token, w::DeclineReason::InternalFailure);
+            self.inbox.decline(&mut self.engine, token, w::DeclineReason::InternalFailure);
         }
     }
 
     /// Lets the engine decline the waiting requests that a drain concerns, and sends all that the drain has to say.
     pub(crate) fn follow_drain(&mut self) {
         self.inbox.retain_requests(|token, _| self.engine.check_request(token));
-        self.regulate();
-        self.unsent.flush(&mut self.engine.outbox());
-        self.may_have_backlog |= self.unsent.is_strict;
+        self.inbox.resume(&mut self.engine);
+        self.inbox.flush(&mut self.engine.outbox());
+        self.may_have_backlog |= self.inbox.is_strict;
     }
 
     /// Stops the engine with the call `stop`. The requests that the program has not taken are declined first.
     pub(crate) fn stop(&mut self, stop: impl FnOnce(&mut w::Engine, &mut Inbox)) {
-        self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
+        self.inbox.decline_requests(&mut self.engine, |_| true);
         self.settle();
         stop(&mut self.engine, &mut self.inbox);
-        self.unblock_pools();
         self.note_change();
+        self.followers.follow(&self.inbox);
     }
 
-    /// Lets the threads whose calls were refused try again.
+    /// Lets all waiting calls try again, after a change of which no event tells.
     pub(crate) fn note_change(&mut self) {
-        self.inbox.changes += 1;
-        self.followers.wake(&self.inbox);
-    }
-
-    /// Lets the requests that wait for a pool try again, after a change of which no event tells.
-    pub(crate) fn unblock_pools(&mut self) {
-        if !self.inbox.pools.is_empty() {
-            self.inbox.pools.unblock(|_| true);
-            self.followers.wake(&self.inbox);
+        self.inbox.waiting.follow_change(&mut self.engine);
+        self.wake_waiting();
+        if !self.woken.is_empty() {
             self.ring();
         }
     }
 
-    /// Ends the wait of a request for a pool, so that the next one may try.
-    pub(crate) fn leave_pool(&mut self, ticket: Ticket) {
-        self.inbox.pools.leave(ticket);
-        self.followers.wake(&self.inbox);
+    /// Ends the wait of a call, so that the next one may try.
+    pub(crate) fn end_wait(&mut self, ticket: Ticket, was_accepted: bool) {
+        self.inbox.waiting.leave(&mut self.engine, ticket, was_accepted);
+        self.wake_waiting();
+    }
+
+    /// Wakes the threads whose calls may try now. An event loop fetches its own.
+    #[inline]
+    pub(crate) fn wake_waiting(&mut self) {
+        for (ticket, ()) in self.inbox.waiting.take_woken() {
+            if self.bell.is_some() {
+                self.woken.push(ticket.0);
+            } else {
+                self.followers.wake(Want::Turn(ticket));
+            }
+        }
     }
 
     /// Flushes, and returns what is left.
@@ -244,7 +218,7 @@ impl State {
             .chain(subscribers.iter().map(|it| it.queued as u64));
         let hopeless = connections.iter().filter(|it| !it.has_flow_control).map(|it| it.delivery.pending);
         Backlog {
-            queued: queued.sum::<u64>() + self.unsent.len() as u64,
+            queued: queued.sum::<u64>() + self.inbox.unsent.len() as u64,
             pending: self.engine.delivery().pending.saturating_sub(hopeless.sum()),
             has_subscribers: !subscribers.is_empty(),
         }
@@ -270,9 +244,7 @@ impl State {
     }
 
     pub(crate) fn has_news(&self) -> bool {
-        self.inbox.len() + self.inbox.answers.len() + self.lines.len() > 0
-            || self.inbox.has_changed
-            || self.inbox.pools.next().is_some()
+        self.inbox.len() + self.inbox.answers.len() + self.lines.len() + self.woken.len() > 0
     }
 
     /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.
@@ -300,7 +272,7 @@ impl State {
         let is_near = now.saturating_duration_since(self.called_at) < BURST_GAP;
         self.burst = if is_near { self.burst.saturating_add(1) } else { 1 };
         (self.called_at, self.calls) = (now, self.calls + 1);
-        self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS || self.unsent.is_strict;
+        self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS || self.inbox.is_strict;
         self.burst > BURST_CALLS
     }
 
@@ -309,22 +281,15 @@ impl State {
     pub(crate) fn call<T>(
         &mut self,
         may_wait: bool,
-        call: impl FnOnce(&mut w::Outbox<'_>, &mut Unsent) -> T,
+        call: impl FnOnce(&mut w::Outbox<'_>, &mut Answers) -> T,
     ) -> T {
         let mut outbox = self.engine.outbox();
-        let result = call(&mut outbox, &mut self.unsent);
+        let result = call(&mut outbox, &mut self.inbox.unsent);
         if !may_wait {
-            self.unsent.flush(&mut outbox);
+            self.inbox.flush(&mut outbox);
             // The time of the system call is no gap between calls.
             self.called_at = now();
         }
         result
-    }
-
-    #[inline]
-    pub(crate) fn regulate(&mut self) {
-        if self.inbox.is_paused() && self.inbox.needs_regulation() {
-            self.inbox.regulate(&mut self.engine.outbox());
-        }
     }
 }

@@ -326,3 +326,9 @@ impl Tls {
         Ok(Self(if require_rid { tls.require_rid() } else { tls }))
     }
 }
+
+impl arguments::Argument for w::Tls {
+    fn read(_: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(value.cast::<Tls>()?.get().0.clone())
+    }
+}

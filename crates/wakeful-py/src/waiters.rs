@@ -1,9 +1,10 @@
 //! Threads that wait in one engine. One of them, the leader, runs the loop. Each other sleeps until a turn has brought what it
-//! wants, or until the leader has left.
+//! wants, or until the leader has left. A turn visits only the threads that it wakes.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
-use std::thread::{self, Thread, ThreadId};
+use std::thread::{self, Thread};
 
 use wakeful as w;
 use wakeful::internal::Ticket;
@@ -11,17 +12,15 @@ use wakeful::internal::Ticket;
 use crate::inbox::Inbox;
 
 /// What a thread waits for.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Want {
     /// An event, or the end of all events.
     Event,
     /// An event, or a call of `wake`.
     EventOrWake,
     Answer(w::RequestId),
-    /// A reason to repeat a refused call, after so many such reasons.
-    Change(u64),
-    /// Its turn among the requests that wait for a place in a pool.
-    Place(Ticket),
+    /// The turn of its call to try again.
+    Turn(Ticket),
 }
 
 impl Want {
@@ -30,86 +29,52 @@ impl Want {
             Self::Event => inbox.len() > 0 || inbox.is_stopped,
             Self::EventOrWake => inbox.len() > 0,
             Self::Answer(request) => inbox.answers.iter().any(|(answered, _)| *answered == request),
-            Self::Change(seen) => inbox.changes != seen,
-            Self::Place(ticket) => inbox.pools.holds_back(ticket).is_none(),
+            Self::Turn(ticket) => inbox.waiting.is_woken(ticket),
         }
     }
 }
 
 pub(crate) struct Follower {
-    want: Want,
     pub(crate) thread: Thread,
     pub(crate) is_met: AtomicBool,
 }
 
 #[derive(Default)]
-pub(crate) struct Followers(Vec<Weak<Follower>>);
+pub(crate) struct Followers {
+    all: HashMap<Want, Vec<Weak<Follower>>>,
+    /// How many wants were left by the last sweep for those of threads that have stopped waiting.
+    swept: usize,
+}
 
 impl Followers {
     /// Adds this thread, until the result is dropped.
     pub(crate) fn add(&mut self, want: Want) -> Arc<Follower> {
-        let follower = Arc::new(Follower { want, thread: thread::current(), is_met: AtomicBool::new(false) });
-        self.0.push(Arc::downgrade(&follower));
+        if self.all.len() > 2 * self.swept + 16 {
+            self.all.retain(|_, followers| followers.iter().any(|it| it.strong_count() > 0));
+            self.swept = self.all.len();
+        }
+        let follower = Arc::new(Follower { thread: thread::current(), is_met: AtomicBool::new(false) });
+        let others = self.all.entry(want).or_default();
+        others.retain(|it| it.strong_count() > 0);
+        others.push(Arc::downgrade(&follower));
         follower
     }
 
-    /// Wakes those whose wish is met.
+    /// Wakes those that wait for an event or an answer, if that has come.
     #[inline]
-    pub(crate) fn wake(&mut self, inbox: &Inbox) {
-        self.0.retain(|follower| {
-            let Some(follower) = follower.upgrade() else { return false };
-            let is_met = follower.want.is_met(inbox);
-            if is_met {
-                follower.is_met.store(true, SeqCst);
-                follower.thread.unpark();
-            }
-            !is_met
-        });
-    }
-}
-
-/// The calls of all threads that wait for room, the longest wait first. Without a line, the thread that wakes first would take it all.
-#[derive(Default)]
-pub(crate) struct Line(Vec<Place>);
-
-/// The hash of a call's target, and whether it is a request.
-pub(crate) type Destination = (isize, bool);
-
-struct Place {
-    to: Destination,
-    thread: ThreadId,
-    /// Whether the engine has refused it. Otherwise only the line has held it back.
-    is_refused: bool,
-}
-
-impl Line {
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns whether another thread's call goes first. A new call passes those that were only held back, or the line would never
-    /// dissolve.
-    pub(crate) fn holds_back(&self, to: Destination) -> bool {
-        let mut places = self.0.iter().filter(|place| place.to == to);
-        match places.clone().position(|place| place.thread == thread::current().id()) {
-            Some(ahead) => ahead > 0,
-            None => places.any(|place| place.is_refused),
+    pub(crate) fn follow(&mut self, inbox: &Inbox) {
+        if !self.all.is_empty() {
+            let events = [Want::Event, Want::EventOrWake].into_iter().filter(|want| want.is_met(inbox));
+            events
+                .chain(inbox.answers.iter().map(|(request, _)| Want::Answer(*request)))
+                .for_each(|it| self.wake(it));
         }
     }
 
-    /// Returns whether this thread is new in the line.
-    pub(crate) fn wait(&mut self, to: Destination, is_refused: bool) -> bool {
-        let thread = thread::current().id();
-        let own = self.0.iter_mut().find(|place| (place.to, place.thread) == (to, thread));
-        let is_new = own.map(|place| place.is_refused |= is_refused).is_none();
-        self.0.extend(is_new.then_some(Place { to, thread, is_refused }));
-        is_new
-    }
-
-    /// Returns whether another call waits for the same destination.
-    pub(crate) fn leave(&mut self, to: Destination) -> bool {
-        self.0.retain(|place| (place.to, place.thread) != (to, thread::current().id()));
-        self.0.iter().any(|place| place.to == to)
+    pub(crate) fn wake(&mut self, want: Want) {
+        for follower in self.all.remove(&want).iter().flatten().filter_map(Weak::upgrade) {
+            follower.is_met.store(true, SeqCst);
+            follower.thread.unpark();
+        }
     }
 }

@@ -1,9 +1,8 @@
 """The bounds of the inbox: who is slowed, what is counted, and that nothing else is lost."""
 
-from itertools import count as numbers
 
 import pytest
-from kit import ANY, Make, eventually, pair, running, until
+from kit import ANY, Make, count, eventually, pair, running, until
 
 import wakeful as w
 
@@ -58,16 +57,15 @@ def test_replies_wait_for_a_caller_that_does_not_turn(make: Make) -> None:
     assert sorted(int(until(client, w.Reply).parts[0]) for _ in range(50)) == list(range(50))
 
 
-def test_replies_that_wait_have_a_ceiling(make: Make) -> None:
+def test_the_replies_to_requests_that_were_taken_are_all_kept(make: Make) -> None:
     server, client = make(thread=True, queue_frames_max=2), make()
     client.connect("orders", server.serve("orders", ANY))
     for _ in range(50):
         client.submit("orders", b"", timeout=60)
     client.flush()
     requests, large = [until(server, w.Request) for _ in range(50)], KIB * 8192
-    with pytest.raises(w.WouldBlockError):
-        for request in requests:
-            request.reply(large)
+    assert all(request.reply(large) for request in requests)
+    assert all(len(until(client, w.Reply).data) == len(large) for _ in requests)
 
 
 def test_a_request_waits_for_a_free_place(make: Make) -> None:
@@ -122,7 +120,7 @@ def test_a_drain_in_which_the_inbox_drops_records_is_incomplete(make: Make) -> N
     assert last == w.Stopped(0, 0, is_complete=False) and not subscriber.is_drain_complete()
 
 
-def test_a_session_that_floods_is_closed_and_its_neighbour_stays(make: Make) -> None:
+def test_a_session_that_floods_is_slowed_and_holds_up_no_neighbour(make: Make) -> None:
     gateway, greedy, modest = make(thread=True, inbox_records_max=1), make(thread=True), make(thread=True)
     endpoint = gateway.listen_sessions("players", ANY)
     greedy.dial_session("bot", endpoint)
@@ -130,7 +128,8 @@ def test_a_session_that_floods_is_closed_and_its_neighbour_stays(make: Make) -> 
     flooding, calm = until(greedy, w.SessionOpened).session, until(modest, w.SessionOpened).session
     for _ in range(100):
         greedy.push([flooding], w.Packet("flood", b""))
-    assert "keep up" in until(greedy, w.SessionClosed).text
+    eventually(lambda: count(gateway, "wakeful_session_received_packets_total") == 1)
     modest.send(calm, w.Packet("calm", b""))
-    names = (until(gateway, w.SessionMessage).packet.name for _ in numbers())
-    assert [next(names) for _ in range(65)] == ["flood"] * 64 + ["calm"]
+    eventually(lambda: count(gateway, "wakeful_session_received_packets_total") == 2)
+    names = [until(gateway, w.SessionMessage).packet.name for _ in range(101)]
+    assert names == ["flood", "calm"] + ["flood"] * 99

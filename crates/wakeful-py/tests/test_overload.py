@@ -81,7 +81,7 @@ def test_a_quiet_caller_waits_for_one_request_of_a_flood(make: Make) -> None:
     assert payloads(server)[:5] == [b"flood", b"quiet"] * 2 + [b"flood"]
 
 
-def test_a_message_behind_the_requests_of_its_sender_waits_for_no_later_request(make: Make) -> None:
+def test_a_message_behind_the_requests_of_its_sender_holds_up_no_other_caller(make: Make) -> None:
     server = make(thread=True)
     at = server.serve("orders", ANY)
     job, other = caller(make, at, "job"), caller(make, at, "other")
@@ -93,7 +93,7 @@ def test_a_message_behind_the_requests_of_its_sender_waits_for_no_later_request(
     for _ in range(10):
         other.submit("orders", b"other", timeout=PATIENCE)
     wait_for(server, 21)
-    assert payloads(server)[:11] == [b"job"] * 10 + [b"done"]
+    assert payloads(server) == [b"job", b"other"] * 10 + [b"done", b"next"]
 
 
 def test_a_new_caller_is_ready_before_its_request_and_need_not_wait_for_a_flood(make: Make) -> None:
@@ -110,7 +110,7 @@ def test_a_new_caller_is_ready_before_its_request_and_need_not_wait_for_a_flood(
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_each_caller_keeps_its_order_across_reconnects_and_only_requests_change_theirs(make: Make, seed: int) -> None:
+def test_each_caller_keeps_its_order_across_reconnects(make: Make, seed: int) -> None:
     dice, server = random.Random(seed), make(thread=True)
     at = server.serve("orders", ANY, shed_load=False)
     callers = {rid: caller(make, at, rid) for rid in "abc"}
@@ -144,4 +144,3 @@ def test_each_caller_keeps_its_order_across_reconnects_and_only_requests_change_
     seen = [(event.peer.rid.decode(), type(event), getattr(event, "data", b"")) for event in taken]
     for rid in callers:
         assert [it for it in seen if it[0] == rid] == [it for it in sent if it[0] == rid]
-    assert [it for it in seen if it[1] is w.Message] == [it for it in sent if it[1] is w.Message]

@@ -33,6 +33,15 @@ impl Bursts {
         !self.has_call_since_turn && self.lone_calls_missing == 0
     }
 
+    /// Returns whether a call has followed another since the last turn, both were one-way, and the clock has not ticked since.
+    #[inline]
+    pub(crate) fn is_under_way(&self, now: i64) -> bool {
+        now - self.sent_at < TURN_NANOS
+            && self.has_call_since_turn
+            && self.was_one_way
+            && self.lone_calls_missing == LONE_CALLS_MIN
+    }
+
     /// Notes a request or an answer.
     #[inline]
     pub(crate) fn note_call(&mut self, now: impl FnOnce() -> i64) {

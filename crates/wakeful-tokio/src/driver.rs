@@ -24,6 +24,9 @@ const LINGER: Duration = Duration::from_secs(60);
 /// A turn brings only one share of each peer, and on a single thread the next turn follows the task's whole batch. So while a
 /// backlog can fill the batch of a `recv_many`, turns are repeated for up to this time.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
+/// How long the driver receives before it lets other tasks run. With less, it would poll more often for each record. With more, those tasks
+/// would wait longer for the thread and the lock.
+const TURN_TIME: Duration = Duration::from_micros(100);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 
@@ -48,8 +51,7 @@ pub fn spawn(engine: Engine) -> io::Result<Handle> {
 
 /// Starts the task that drives an engine, as [`spawn`] does, and passes every event of a session to `handler`.
 ///
-/// No pause holds sessions back, so a queue could only lose their packets. The handler runs within the turn, where
-/// a slow one slows the clients. The engine's lock is held, so the rules of [`Handle::with`] apply.
+/// The handler runs within the turn, where a slow one slows the clients. The engine's lock is held, so the rules of [`Handle::with`] apply.
 /// Other tasks answer and push through [`Handle::with`]. If the handler panics, the engine stops.
 ///
 /// # Errors
@@ -140,7 +142,12 @@ impl Driver {
         let report = self.state.lend(|State { engine, host }| {
             let mut end = None;
             loop {
-                let report = engine.turn(&mut with_sessions(host, &mut sessions));
+                // A small queue that discards loses nothing on one thread, as long as its task runs after each share.
+                let report = if host.has_short_queue {
+                    engine.turn(&mut with_sessions(host, &mut sessions))
+                } else {
+                    engine.turn_for(TURN_TIME, &mut with_sessions(host, &mut sessions))
+                };
                 host.finish_turn(&report, engine);
                 let wants_more = report.work_left && report.polled().is_ok() && host.is_filling_batch();
                 if !wants_more || clock::now() >= *end.get_or_insert_with(|| clock::now() + BATCH_TIME_MAX) {
@@ -175,14 +182,17 @@ impl Drop for Driver {
             host.causes.followers.clear();
             host.give_up_unread(engine);
             stop_for_good(engine, Duration::MAX, &mut with_sessions(host, &mut self.sessions));
-            host.wake_lines();
+            host.note_change(engine);
         });
     }
 }
 
 fn with_sessions(host: &mut Dispatcher, sessions: &mut Option<Sessions>) -> impl Host {
-    host_fn(move |event, outbox| match (event, &mut *sessions) {
-        (Event::Session(event), Some(handler)) => handler(event, outbox),
-        (event, _) => host.on_event(event, outbox),
-    })
+    host_fn(
+        #[inline(always)]
+        move |event, outbox| match (event, &mut *sessions) {
+            (Event::Session(event), Some(handler)) => handler(event, outbox),
+            (event, _) => host.on_event(event, outbox),
+        },
+    )
 }

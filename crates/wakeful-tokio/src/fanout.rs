@@ -1,13 +1,15 @@
-//! Queues published records: pauses a subscriber with backpressure, lets a newer record replace a waiting one, reports
+//! Queues published records: pauses a publisher that must lose none, lets a newer record replace a waiting one, reports
 //! discards as gaps, and keeps `CaughtUp` behind its records.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use wakeful::{Outbox, OwnedEvent, PublisherInfo, Registration, TOPIC_BYTES_MAX};
+use wakeful::internal::{Deferrable, Load, Source};
+use wakeful::{Engine, Outbox, OwnedEvent, PublisherInfo, TOPIC_BYTES_MAX};
 
+use crate::clock;
 use crate::pauses::Place;
-use crate::queue::{Bounds, Entry, Queue};
+use crate::queue::{Entry, Queue};
 use crate::records::Published;
 use crate::state::{Dispatcher, MESSAGES, PUBLISHED};
 
@@ -37,8 +39,8 @@ impl<T> Queue<T> {
     fn adapt_bound(&mut self, keeps_latest: bool) {
         if keeps_latest || self.len() == 0 {
             self.bounds.records = PUBLISHED.records;
-        } else if self.is_full() {
-            self.bounds.records = (self.len() - 1).max(OVERLOADED_RECORDS_MAX);
+        } else if self.overflows(self.bounds) {
+            self.bounds.records = (self.len().min(self.bounds.records) - 1).max(OVERLOADED_RECORDS_MAX);
         }
     }
 
@@ -58,11 +60,20 @@ impl Dispatcher {
     pub(crate) fn queue_published(&mut self, record: Published, outbox: &mut Outbox<'_>) {
         let index = self.published.index(record.publisher.channel().as_str(), false);
         let queue = &mut self.published.all[index];
-        if record.publisher.has_backpressure() {
-            return self.queue_with_backpressure(index, record, outbox);
-        }
-        if !queue.is_bounded_by_host {
+        queue.has_backpressure = record.publisher.has_backpressure();
+        let source = if queue.has_backpressure {
+            queue.bounds = if queue.is_bounded_by_host { queue.bounds } else { MESSAGES };
+            Source::of_published(outbox)
+        } else if queue.is_bounded_by_host {
+            None
+        } else {
             queue.adapt_bound(record.publisher.keeps_latest());
+            let may_hold_up =
+                !(record.publisher.keeps_latest() || queue.streams.is_empty() || queue.patience.is_over());
+            Source::of_awaited(outbox).filter(|_| may_hold_up)
+        };
+        if let Some(source) = source {
+            return self.queue_without_loss(index, source, record, outbox);
         }
         let (bounds, bytes) = (queue.bounds, record.parts.size());
         if record.publisher.keeps_latest() {
@@ -78,44 +89,73 @@ impl Dispatcher {
                     return;
                 }
                 queue.replace(number, Entry::new(record, bytes));
-                let bounds = Bounds { records: usize::MAX, bytes: bounds.bytes.saturating_add(bytes) };
+                let bounds = Load { records: usize::MAX, bytes: bounds.bytes.saturating_add(bytes) };
                 return self.discard_published(index, bounds, outbox);
             }
             queue.index_next(key);
         }
         self.discard_published(index, bounds, outbox);
-        self.published.all[index].push(Entry::new(record, bytes), &mut self.wakeups);
+        let queue = &mut self.published.all[index];
+        if queue.overflows(bounds) {
+            queue.count_discarded(1);
+            return self.report_discard(&record, 1, outbox);
+        }
+        queue.push(Entry::new(record, bytes), &mut self.wakeups);
     }
 
-    /// Queues a record, and pauses its subscriber if that fills the queue. Only a drain without a stream forbids the pause,
-    /// and the queue then discards beyond its reserve.
+    /// Queues a record, and pauses its publisher beyond its share. Only a drain without a stream forbids the pause, and the queue then
+    /// discards beyond its reserve.
     #[inline]
-    fn queue_with_backpressure(&mut self, index: usize, record: Published, outbox: &mut Outbox<'_>) {
-        let queue = &mut self.published.all[index];
-        if !queue.is_bounded_by_host {
-            queue.bounds = MESSAGES;
+    fn queue_without_loss(
+        &mut self,
+        index: usize,
+        source: Source,
+        record: Published,
+        outbox: &mut Outbox<'_>,
+    ) {
+        let (queue, bytes) = (&mut self.published.all[index], record.parts.size());
+        let (bounds, (share, is_over)) = (queue.bounds, queue.charge(source, bytes));
+        if is_over {
+            self.feeds.watch();
+            if !self.pause(Place::Published(index), (source, share), outbox) {
+                self.discard_published(index, bounds.with_reserve(), outbox);
+            }
         }
-        let (channel, bytes) = (record.publisher.channel(), record.parts.size());
-        let end = queue.is_filled_by(bytes).then(|| Registration::Subscriber(channel.clone()));
-        let bounds = queue.bounds.with_reserve();
-        if end.is_some_and(|end| !self.pause_registration(Place::Published(index), end, outbox)) {
-            self.discard_published(index, bounds, outbox);
+        self.published.all[index].push(Entry::shared(record, bytes, share), &mut self.wakeups);
+    }
+
+    /// Lets the publishers go on that a stream has held up for too long without taking a record. Returns whether any is still held up.
+    pub(crate) fn look_at_publishers(&mut self, engine: &mut Engine) -> bool {
+        let mut goes_on = false;
+        for queue in self.published.all.iter_mut().filter(|queue| !queue.has_backpressure) {
+            if queue.patience.look(&mut queue.shares, clock::now()) {
+                queue.shares.apply(&mut engine.outbox());
+                log::warn!(
+                    logger: Deferrable,
+                    "the stream of {:?} has held up a publisher for 15 s without taking a record, so its queue discards now", queue.name
+                );
+            }
+            goes_on |= queue.shares.has_paused();
         }
-        self.published.all[index].push(Entry::new(record, bytes), &mut self.wakeups);
+        goes_on
     }
 
     /// Discards the oldest records of a queue until it is below `bounds`.
     #[inline]
-    fn discard_published(&mut self, index: usize, bounds: Bounds, outbox: &mut Outbox<'_>) {
+    fn discard_published(&mut self, index: usize, bounds: Load, outbox: &mut Outbox<'_>) {
         while let Some(Entry { record, skipped, .. }) =
             self.published.all[index].discard_if_full(bounds, outbox)
         {
-            if record.publisher.reports_gaps() {
-                // As in the engine, all records without a number share one gap, because their topics have no bound.
-                let topic = if record.sequence.is_some() { record.topic() } else { b"" };
-                self.report_gap(&record.publisher, topic, 1 + skipped, outbox);
-            }
+            self.report_discard(&record, 1 + skipped, outbox);
             self.release_caught_up(index, outbox);
+        }
+    }
+
+    fn report_discard(&mut self, record: &Published, count: u64, outbox: &mut Outbox<'_>) {
+        if record.publisher.reports_gaps() {
+            // As in the engine, all records without a number share one gap, because their topics have no bound.
+            let topic = if record.sequence.is_some() { record.topic() } else { b"" };
+            self.report_gap(&record.publisher, topic, count, outbox);
         }
     }
 

@@ -56,7 +56,7 @@ fn is_subscriber_of(end: &Registration, channel: &str) -> bool {
 
 impl Dispatcher {
     /// Ends the streams that only drained registrations fill.
-    pub(crate) fn end_streams(&mut self, engine: &Engine) {
+    pub(crate) fn end_streams(&mut self, engine: &mut Engine) {
         let (snapshot, ending) = (engine.snapshot(), &mut self.feeds.ending);
         let drains = |end: &Registration| {
             let mut all = snapshot.topologies.iter();
@@ -80,7 +80,7 @@ impl Dispatcher {
                 &mut self.wakeups,
             );
         }
-        self.wake_lines();
+        self.note_change(engine);
     }
 
     /// Returns how many published records of a registration wait in their queue, and how many it has discarded.
@@ -90,7 +90,7 @@ impl Dispatcher {
     }
 
     /// Takes the look that is due.
-    pub(crate) fn look_at_queues(&mut self, engine: &Engine) {
+    pub(crate) fn look_at_queues(&mut self, engine: &mut Engine) {
         self.feeds.due_at = None;
         let mut goes_on = self.feeds.ending.iter().any(|(_, result)| result.is_none());
         if goes_on {
@@ -100,6 +100,7 @@ impl Dispatcher {
         {
             self.name_unfed_streams(&engine.snapshot());
         }
+        goes_on |= self.look_at_publishers(engine);
         let is_explained = self.feeds.has_named_stream;
         goes_on |= self.requests.all.iter_mut().fold(false, |on, queue| queue.look(is_explained) | on);
         goes_on |= self.messages.all.iter_mut().fold(false, |on, queue| queue.look(is_explained) | on);

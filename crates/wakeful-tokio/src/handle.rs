@@ -2,15 +2,14 @@
 
 use std::collections::hash_map::Entry;
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
 use tokio::task::coop;
-use tokio::time::{Instant, Sleep};
-use wakeful::internal::{count_unsent, has_deferred, place_wait_max};
+use tokio::time::Instant;
+use wakeful::internal::{Goal, count_unsent, has_deferred, place_wait_max};
 use wakeful::{
     ChannelName, DeclineReason, Engine, OwnedEvent, Receipt, RegisterError, Registration, RequestId,
     SendError, Target, Unfinished,
@@ -18,20 +17,19 @@ use wakeful::{
 
 use wakeful_dns::{Follower, Names};
 
-use crate::attempt::{Attempt, Position};
+use crate::attempt::{Attempt, Refusal};
 use crate::causes::Cause;
 use crate::clock;
 use crate::error::{ExplainedError, RequestError};
 use crate::incoming::Incoming;
-use crate::lines::Wait;
 use crate::lock::{Lock, Locked};
 use crate::parts::OwnedParts;
 use crate::queue::{Address, Queues};
 use crate::records::{Message, Published, Request};
 use crate::state::{Call, State};
 
-/// A longer drain has this deadline, which the clock can still express.
-const DRAIN_TIME_MAX: Duration = Duration::from_hours(365 * 24);
+/// A longer wait has this deadline, which the clock can still express.
+const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The access to an engine that a task drives. Clones are cheap, and any task or thread may use them.
 ///
@@ -42,7 +40,11 @@ const DRAIN_TIME_MAX: Duration = Duration::from_hours(365 * 24);
 /// behind larger ones. A future that is woken but not polled within about 30 ms loses its place until its next
 /// poll. So a pinned call in a `select!` whose other arm is busy does not hold up other calls.
 ///
+/// When the first peer of a client or mesh node becomes ready, calls by channel or key wait for the other dials that are under way: for at
+/// most 100 ms, and a tenth of their time-out. So a burst at the start is spread over all peers.
+///
 /// Calls and streams that never have to wait still yield to other tasks, after 128 records or soon after 10 ms.
+/// In a burst of small messages, that is 1,024.
 /// Once the engine has stopped, calls fail as `ShuttingDown`.
 ///
 /// # Deferred writes
@@ -126,35 +128,30 @@ impl Handle {
         timeout: Duration,
     ) -> Result<OwnedParts, RequestError> {
         let to = to.into();
-        let mut attempt = Attempt::new(self.state(), Wait::Call { to, parts, is_request: true });
-        // Only a request that has to wait needs the clock and a timer. The engine times the rest.
-        let (mut since, mut timer, mut timer_limit) = (None::<Instant>, pin!(None::<Sleep>), None);
+        let mut attempt =
+            Attempt::new(self.state(), Goal::Call { to, parts, is_request: true, timeout: Some(timeout) });
+        // Only a request that has to wait needs the clock. The engine times the rest.
+        let mut since = None::<Instant>;
         let accepted = poll_fn(|context| {
-            loop {
-                let waited = since.map(|since| since.elapsed());
-                if waited.is_none_or(|waited| waited < timeout) {
-                    let sent = attempt.poll(context, |state| state.request(to, parts, timeout, waited));
-                    if sent.is_ready() {
-                        return sent.map_err(RequestError::Refused);
-                    }
+            let waited = since.map(|since| since.elapsed());
+            if waited.is_none_or(|waited| waited < timeout) || attempt.refusal.is_none() {
+                let sent = attempt.poll(context, |state| state.request(to, parts, timeout, waited));
+                if sent.is_ready() {
+                    return sent.map_err(RequestError::Refused);
                 }
-                let Some((position, error)) = attempt.waiting else { return Poll::Pending };
-                let waited = waited.unwrap_or_default();
-                let cut = matches!(position, Position::Pool(_)).then(|| place_wait_max(timeout));
-                if error == SendError::WouldBlock && cut.is_some_and(|cut| waited >= cut) {
-                    count_unsent(&mut self.lock().engine.outbox(), to, waited);
-                    return Poll::Ready(Err(RequestError::Declined(DeclineReason::CapacityExceeded)));
-                }
-                if waited >= timeout {
-                    return Poll::Ready(Err(self.not_sent_in_time(to, error)));
-                }
-                since.get_or_insert_with(Instant::now);
-                let limit = cut.filter(|cut| waited < *cut).unwrap_or(timeout);
-                if timer_limit.replace(limit) != Some(limit) {
-                    timer.set(Some(tokio::time::sleep(limit.saturating_sub(waited))));
-                }
-                ready!(timer.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(context)));
             }
+            let Some(Refusal { error, is_in_pool }) = attempt.refusal else { return Poll::Pending };
+            let (waited, cut) = (waited.unwrap_or_default(), is_in_pool.then(|| place_wait_max(timeout)));
+            if error == SendError::WouldBlock && cut.is_some_and(|cut| waited >= cut) {
+                count_unsent(&mut self.lock().engine.outbox(), to, waited);
+                return Poll::Ready(Err(RequestError::Declined(DeclineReason::CapacityExceeded)));
+            }
+            if waited >= timeout {
+                return Poll::Ready(Err(self.not_sent_in_time(to, error)));
+            }
+            let limit = cut.filter(|cut| waited < *cut).unwrap_or(timeout);
+            attempt.wake_at(*since.get_or_insert_with(Instant::now) + limit.min(WAIT_MAX), context);
+            Poll::Pending
         });
         let request = accepted.await?;
         Reply { handle: self, request, has_ended: false }.await
@@ -180,7 +177,10 @@ impl Handle {
     /// [`Target::Peer`] whose connection has ended.
     pub async fn send<'t>(&self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         let to = to.into();
-        self.until(Wait::Call { to, parts, is_request: false }, |state| state.engine.send(to, parts)).await
+        if self.lock().joins_burst(parts, |engine| engine.send(to, parts)) {
+            return Ok(());
+        }
+        self.until(message(to, parts), None, |state| state.engine.send(to, parts)).await
     }
 
     /// Sends a message, as [`send`](Self::send) does, and returns where it went.
@@ -194,8 +194,7 @@ impl Handle {
         parts: &[&[u8]],
     ) -> Result<Receipt, SendError> {
         let to = to.into();
-        let wait = Wait::Call { to, parts, is_request: false };
-        self.until(wait, |state| state.engine.outbox().send_with_receipt(to, parts)).await
+        self.until(message(to, parts), None, |state| state.engine.outbox().send_with_receipt(to, parts)).await
     }
 
     /// Publishes a record. This never waits for a subscriber, and only lets other tasks run now and then.
@@ -234,20 +233,11 @@ impl Handle {
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<(), SendError> {
-        let mut attempt = Attempt::new(self.state(), Wait::Publish { channel, topic });
-        // Only a record that has to wait needs a timer.
-        let mut timer = pin!(None::<Sleep>);
-        poll_fn(|context| {
-            let result = attempt.poll(context, |state| state.engine.try_publish(channel, topic, parts));
-            let Some((_, error)) = attempt.waiting else { return result };
-            if timer.is_none() {
-                timer.set(Some(tokio::time::sleep(timeout)));
-            }
-            timer
-                .as_mut()
-                .as_pin_mut()
-                .map_or(Poll::Pending, |timer| timer.poll(context))
-                .map(|()| Err(error))
+        if self.lock().joins_burst(parts, |engine| engine.try_publish(channel, topic, parts)) {
+            return Ok(());
+        }
+        self.until(Goal::Topic(channel, topic), Some(timeout), |state| {
+            state.engine.try_publish(channel, topic, parts)
         })
         .await
     }
@@ -274,11 +264,12 @@ impl Handle {
         Incoming::open(self, queue_of(to.into()))
     }
 
-    /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
-    /// the newest records, and [counts](Incoming::discarded) and logs the others. With
+    /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, a full queue slows each
+    /// publisher that [waits](Self::publish_wait), until the stream has taken no record for 15 s. Otherwise, or if it is
+    /// [`bounded`](Incoming::bounded), the queue keeps the newest records, and [counts](Incoming::discarded) and logs the others. With
     /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic. With
-    /// [`backpressure`](wakeful::Subscriber::backpressure), a full queue instead stops the subscriber's reading until it is
-    /// half empty. It then discards only if the engine drains while no stream is open.
+    /// [`backpressure`](wakeful::Subscriber::backpressure), a full queue slows all publishers for as long as it takes.
+    /// It then discards only if the engine drains while no stream is open.
     ///
     /// A `Gap` among the [events](Self::events) reports each discard, unless the publisher
     /// [reports no gaps](wakeful::PublisherInfo::reports_gaps). Its topic is empty for records without a number.
@@ -291,6 +282,7 @@ impl Handle {
 
     /// Returns a stream of all other events but `Writable`, from the start of the engine on: peers that come and go,
     /// failed attempts, gaps, and last `Stopped`. The queue keeps the newest, and [counts](Incoming::discarded) the others.
+    /// While a stream is open, it discards no packet of a session, and slows the client instead.
     ///
     /// The gaps of a topic add up while one of them waits. Up to 262,144 gaps do not count towards the bound of the queue.
     pub fn events(&self) -> Incoming<OwnedEvent> {
@@ -316,13 +308,13 @@ impl Handle {
     /// ```
     pub fn with<R>(&self, call: impl FnOnce(&mut Engine) -> R) -> R {
         self.state().lend(|state| {
-            // The call may remove a registration or change the host's state, of which no event tells.
-            state.host.wake_lines();
             let had_deferred = has_deferred(&state.engine);
             let result = call(&mut state.engine);
             if !had_deferred && has_deferred(&state.engine) {
                 state.host.bursts.note_call(clock::coarse_nanos);
             }
+            // The call may remove a registration or change the host's state, of which no event tells.
+            state.host.note_change(&mut state.engine);
             state.host.check_next_requests(&mut state.engine);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));
             result
@@ -385,7 +377,7 @@ impl Handle {
         end: &Registration,
         time: Duration,
     ) -> Result<bool, RegisterError> {
-        let deadline = clock::now() + time.min(DRAIN_TIME_MAX);
+        let deadline = clock::now() + time.min(WAIT_MAX);
         let (_, discarded_before) = {
             let State { engine, host } = &mut *self.lock();
             engine.drain_registration(end, deadline)?;
@@ -400,7 +392,7 @@ impl Handle {
                 Some((_, None)) if host.stopped.is_none() => Err(SendError::WouldBlock),
                 found => Ok(found.is_some_and(|(_, result)| *result == Some(true))),
             };
-        if self.until(Wait::State, result).await != Ok(true) {
+        if self.until(Goal::Change, None, result).await != Ok(true) {
             return Ok(false);
         }
         // The engine waits until a message is taken, but knows nothing of the queue of published records.
@@ -409,7 +401,7 @@ impl Handle {
             _ => Err(SendError::WouldBlock),
         };
         let time_left = deadline.saturating_duration_since(clock::now());
-        Ok(tokio::time::timeout(time_left, self.until(Wait::State, are_all_taken)).await == Ok(Ok(true)))
+        Ok(self.until(Goal::Change, Some(time_left), are_all_taken).await == Ok(true))
     }
 
     /// Finishes the accepted work and stops the engine, as [`Engine::drain`] does. Returns when the engine has stopped,
@@ -418,14 +410,14 @@ impl Handle {
     ///
     /// Calls that still wait for room fail as `ShuttingDown`. Dropping the future does not end the drain.
     pub async fn drain(&self, time: Duration) -> Drained {
-        let time = time.min(DRAIN_TIME_MAX);
+        let time = time.min(WAIT_MAX);
         self.lock().drain(time);
         let is_done = |State { engine, host }: &mut State| {
             let is_closed = !host.is_driven || engine.sockets().open == 0;
             let is_done = host.stopped.is_some() && is_closed && host.queued(true) == 0;
             is_done.then_some(()).ok_or(SendError::WouldBlock)
         };
-        let is_late = tokio::time::timeout(time, self.until(Wait::State, is_done)).await.is_err();
+        let is_late = self.until(Goal::Change, Some(time), is_done).await.is_err();
         let result = |State { engine, host }: &mut State| {
             let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
             let discarded = host.discarded();
@@ -442,17 +434,34 @@ impl Handle {
                 is_incomplete: is_late || host.is_draining && has_lost,
             })
         };
-        self.until(Wait::State, result).await.unwrap_or_default()
+        self.until(Goal::Change, None, result).await.unwrap_or_default()
     }
 
+    /// Repeats a call until it succeeds or fails for good. After `timeout`, or once no driver could time that, returns its last refusal.
     async fn until<T>(
         &self,
-        wait: Wait<'_>,
+        goal: Goal<'_>,
+        timeout: Option<Duration>,
         mut call: impl FnMut(&mut State) -> Result<T, SendError>,
     ) -> Result<T, SendError> {
-        let mut attempt = Attempt::new(self.state(), wait);
-        poll_fn(|context| attempt.poll(context, &mut call)).await
+        let (mut attempt, mut deadline) = (Attempt::new(self.state(), goal), None);
+        poll_fn(|context| {
+            let result = attempt.poll(context, &mut call);
+            let Some((refusal, timeout)) = attempt.refusal.zip(timeout) else { return result };
+            let now = Instant::now();
+            let at = *deadline.get_or_insert(now + timeout.min(WAIT_MAX));
+            if now >= at || !self.lock().host.is_driven {
+                return Poll::Ready(Err(refusal.error));
+            }
+            attempt.wake_at(at, context);
+            Poll::Pending
+        })
+        .await
     }
+}
+
+fn message<'a>(to: Target<'a>, parts: &'a [&'a [u8]]) -> Goal<'a> {
+    Goal::Call { to, parts, is_request: false, timeout: None }
 }
 
 impl fmt::Debug for Handle {

@@ -7,16 +7,20 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use tokio::task::coop;
+use wakeful::internal::{Answers, Load, Source};
 use wakeful::{DeclineReason, Engine, OwnedEvent};
 
 use crate::handle::Handle;
-use crate::queue::{Bounds, Entry, Queue, Queues};
+use crate::queue::{Entry, Queue, Queues};
 use crate::records::{Message, Published, Request};
 use crate::state::{Dispatcher, State};
 
 /// A kind of record that has streams.
 pub(crate) trait Record: Sized {
     fn queues(host: &mut Dispatcher) -> &mut Queues<Self>;
+
+    /// Passes over the records that must not leave now.
+    fn skip_held(_: &mut Queue<Self>, _: &Answers) {}
 
     /// Completes a record that leaves its queue. Returns whether the stream yields it.
     fn finish(_: &mut Entry<Self>, _: &mut Engine, _: &Handle) -> bool {
@@ -27,6 +31,10 @@ pub(crate) trait Record: Sized {
 impl Record for Request {
     fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
         &mut host.requests
+    }
+
+    fn skip_held(queue: &mut Queue<Self>, answers: &Answers) {
+        queue.park_while(|request| answers.holds(Source::Connection(request.responder.caller)));
     }
 
     fn finish(entry: &mut Entry<Self>, engine: &mut Engine, handle: &Handle) -> bool {
@@ -83,6 +91,7 @@ pub struct Incoming<T> {
     handle: Handle,
     // These stand for `T: Record`, which a public type cannot name.
     queues: fn(&mut Dispatcher) -> &mut Queues<T>,
+    skip_held: fn(&mut Queue<T>, &Answers),
     finish: fn(&mut Entry<T>, &mut Engine, &Handle) -> bool,
     close: fn(&mut State, usize, usize),
     queue: usize,
@@ -103,8 +112,16 @@ impl<T> Incoming<T> {
             host.end_streams(engine);
         }
         host.feeds.watch();
-        host.resume_after_change(engine);
-        Self { handle: handle.clone(), queues: T::queues, finish: T::finish, close: close::<T>, queue, key }
+        host.review_pauses(None, engine);
+        Self {
+            handle: handle.clone(),
+            queues: T::queues,
+            skip_held: T::skip_held,
+            finish: T::finish,
+            close: close::<T>,
+            queue,
+            key,
+        }
     }
 
     /// Returns the next record, or `None` at the end. If the future is dropped, no record is lost.
@@ -127,9 +144,12 @@ impl<T> Incoming<T> {
     /// |---|---|---|
     /// | requests | 256, 4 MiB | the senders wait |
     /// | messages | 1,024, 4 MiB | the senders wait |
-    /// | published records | 262,144, 64 MiB | the oldest is [discarded](Self::discarded) |
-    /// | published records with [`backpressure`](wakeful::Subscriber::backpressure) | 1,024, 4 MiB | the subscriber stops reading |
-    /// | events | 16,384, 64 MiB | the same |
+    /// | published records | 262,144, 64 MiB | a publisher that waits is slowed; otherwise the oldest is [discarded](Self::discarded) |
+    /// | published records with [`backpressure`](wakeful::Subscriber::backpressure) | 1,024, 4 MiB | the publishers are slowed |
+    /// | packets of sessions among the events | 16,384, 64 MiB | the clients wait |
+    /// | other events | the same again | the oldest is discarded |
+    ///
+    /// Only the senders that have their share of a full queue wait, so it can hold half as much again, and one record of each sender.
     ///
     /// A default queue of published records that keeps overflowing shrinks to 16,384, until it has been emptied. That keeps the records
     /// of a slow reader fresh. It does not apply under `keep_latest`.
@@ -138,11 +158,13 @@ impl<T> Incoming<T> {
     /// these records, and 16 times these bytes.
     #[must_use]
     pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
-        let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
+        let bounds = Load { records: records_max.max(1), bytes: bytes_max.max(1) };
         let mut state = self.handle.lock();
         let queue = self.queue(&mut state.host);
         queue.bounds = bounds;
         queue.is_bounded_by_host = true;
+        let Dispatcher { published, events, has_short_queue, .. } = &mut state.host;
+        *has_short_queue = published.has_host_bound() || events.has_host_bound();
         drop(state);
         self
     }
@@ -173,26 +195,36 @@ impl<T> Incoming<T> {
         let budget = ready!(coop::poll_proceed(context));
         let state = &mut *self.handle.lock();
         let (State { engine, host }, mut count) = (&mut *state, 0);
+        // The answers are apart from the queues, but a function cannot lend both.
+        let answers = (!host.answers.is_empty()).then(|| std::mem::take(&mut host.answers));
         let queue = self.queue(host);
         let before = queue.len();
         queue.batch_limit = limit;
         while count < limit {
-            let Some(mut entry) = queue.pop() else { break };
-            if (self.finish)(&mut entry, engine, &self.handle) {
-                take(entry.record);
-                count += 1;
-            }
+            answers.as_ref().inspect(|answers| (self.skip_held)(queue, answers));
+            let Some(is_taken) =
+                queue.take_next(|entry| (self.finish)(entry, engine, &self.handle), &mut take)
+            else {
+                break;
+            };
+            count += usize::from(is_taken);
         }
         if queue.len() < before {
-            // The drain of a subscriber waits for its last record.
+            queue.patience.renew();
+            if queue.shares.has_changes() {
+                queue.shares.apply(&mut engine.outbox());
+            }
+            // A drain waits for the last record.
             let is_finished = queue.is_ended && queue.len() == 0;
             if queue.has_due_event() {
                 host.release_caught_up(self.queue, &mut engine.outbox());
             }
-            if is_finished {
-                host.wake_lines();
+            if is_finished || host.stopped.is_some() {
+                host.note_change(engine);
             }
-            note_room(state);
+        }
+        if let Some(answers) = answers {
+            host.answers = answers;
         }
         let is_stopped = state.host.stopped.is_some();
         let queue = self.queue(&mut state.host);
@@ -205,15 +237,6 @@ impl<T> Incoming<T> {
     }
 }
 
-/// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
-#[inline]
-fn note_room(State { engine, host }: &mut State) {
-    host.resume_after_take(engine);
-    if host.stopped.is_some() {
-        host.wake_lines();
-    }
-}
-
 fn close<T: Record>(state: &mut State, queue: usize, key: usize) {
     let queue = &mut T::queues(&mut state.host).all[queue];
     queue.streams.remove(key);
@@ -221,8 +244,8 @@ fn close<T: Record>(state: &mut State, queue: usize, key: usize) {
         queue.is_abandoned = true;
         state.decline_abandoned(DeclineReason::NotConfigured);
         state.host.give_up_unread(&mut state.engine);
-        state.host.resume_after_change(&mut state.engine);
-        note_room(state);
+        state.host.review_pauses(None, &mut state.engine);
+        state.host.note_change(&mut state.engine);
     }
 }
 

@@ -12,14 +12,26 @@ use crate::clock;
 const SLICE_NANOS: i64 = 10_000_000;
 /// The whole budget of a task. An unconstrained task has no end of it.
 const STEPS_MAX: usize = 128;
+/// Of the small calls of a burst, one in so many is charged. With fewer, a task would yield before its batch has a useful size. With more,
+/// other tasks would wait longer.
+const CALLS_PER_STEP: u8 = 8;
+const SMALL_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) struct Pace {
     slice_end: i64,
+    calls: u8,
 }
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        Self { slice_end: clock::coarse_nanos() + SLICE_NANOS }
+        Self { slice_end: clock::coarse_nanos() + SLICE_NANOS, calls: 0 }
+    }
+
+    /// Returns whether a call of a burst goes without a charge.
+    #[inline]
+    pub(crate) fn skips_step(&mut self, parts: &[&[u8]]) -> bool {
+        self.calls = self.calls.wrapping_add(1);
+        !self.calls.is_multiple_of(CALLS_PER_STEP) && matches!(parts, [only] if only.len() <= SMALL_BYTES_MAX)
     }
 
     /// Charges the task for one step. After the end of a slice, the task yields at its next step. Returns the coarse time.

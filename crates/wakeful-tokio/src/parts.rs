@@ -6,6 +6,8 @@ use std::ops::{Deref, Index};
 use smallvec::SmallVec;
 use wakeful::Parts;
 
+use crate::spares;
+
 /// The parts of a received record. A small one, such as one part of up to 64 bytes, lies in the value itself. Any
 /// other takes one allocation.
 ///
@@ -21,7 +23,7 @@ pub struct OwnedParts {
 
 /// The size of such a position.
 const POSITION: usize = size_of::<usize>();
-const INLINE_BYTES: usize = 64;
+pub(crate) const INLINE_BYTES: usize = 64;
 
 /// This is no `SmallVec`, whose inline bytes lack the alignment of [`Aligned`], and whose clone copies a large payload
 /// byte by byte into a buffer of up to twice its size.
@@ -42,7 +44,7 @@ impl Bytes {
         if size <= INLINE_BYTES {
             Self::Inline(Aligned([0; INLINE_BYTES]), 0)
         } else {
-            Self::Heap(Vec::with_capacity(size))
+            Self::Heap(spares::take(size))
         }
     }
 
@@ -55,6 +57,15 @@ impl Bytes {
                 *length += more.len() as u8;
             }
             Self::Heap(bytes) => bytes.extend_from_slice(more),
+        }
+    }
+}
+
+impl Drop for Bytes {
+    #[inline]
+    fn drop(&mut self) {
+        if let Self::Heap(bytes) = self {
+            spares::give_back(bytes);
         }
     }
 }
@@ -89,13 +100,23 @@ impl OwnedParts {
     /// Does the same for a record as the engine shows it.
     #[inline]
     pub(crate) fn of(parts: Parts<'_>) -> Self {
-        match parts.get(0).filter(|_| parts.len() == 1) {
+        let mut copy = Self::EMPTY;
+        copy.fill(parts);
+        copy
+    }
+
+    pub(crate) const EMPTY: Self =
+        Self { bytes: Bytes::Inline(Aligned([0; INLINE_BYTES]), 0), topic_bytes: 0, count: 0 };
+
+    /// Makes that copy in [`Self::EMPTY`]. In its final place, a small record is written only once.
+    #[inline(always)]
+    pub(crate) fn fill(&mut self, parts: Parts<'_>) {
+        match parts.get(0).filter(|only| parts.len() == 1 && only.len() <= INLINE_BYTES) {
             Some(only) => {
-                let mut bytes = Bytes::with_capacity(only.len());
-                bytes.extend_from_slice(only);
-                Self { bytes, topic_bytes: 0, count: 1 }
+                self.bytes.extend_from_slice(only);
+                self.count = 1;
             }
-            None => Self::copy(&[], parts.iter()),
+            None => *self = Self::copy(&[], parts.iter()),
         }
     }
 
@@ -144,9 +165,10 @@ impl OwnedParts {
     }
 
     /// Returns the bytes of all parts, one after the other. That reuses their allocation, if they have one.
-    pub fn into_bytes(self) -> Vec<u8> {
+    pub fn into_bytes(mut self) -> Vec<u8> {
         let (start, end) = (self.start_of(0), self.size());
-        let Bytes::Heap(mut bytes) = self.bytes else { return self.bytes[start..end].to_vec() };
+        let Bytes::Heap(bytes) = &mut self.bytes else { return self.bytes[start..end].to_vec() };
+        let mut bytes = std::mem::take(bytes);
         bytes.truncate(end);
         bytes.drain(..start);
         bytes

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::internal::{Deferrable, FairQueue};
+use wakeful::internal::{Deferrable, FairQueue, Load, Patience, Share, Shares, Source};
 use wakeful::{
     ChannelName, Confirmation, ConnectionId, MeshName, Outbox, OwnedEvent, Peer, Rid, TOPICS_MAX,
     TopologyName,
@@ -43,32 +43,13 @@ impl<'a> From<&'a MeshName> for Address<'a> {
     }
 }
 
-/// A queue is full when it has reached either number. So it always takes one record, of any size.
-#[derive(Clone, Copy)]
-pub(crate) struct Bounds {
-    pub(crate) records: usize,
-    pub(crate) bytes: usize,
-}
-
-impl Bounds {
-    /// Returns the bounds that hold while a pause would do harm.
-    pub(crate) fn with_reserve(self) -> Self {
-        Self { records: self.records.saturating_mul(64), bytes: self.bytes.saturating_mul(16) }
-    }
-}
-
-/// What decides on a pause.
-pub(crate) struct Level {
-    pub(crate) is_half_empty: bool,
-    pub(crate) has_reserve: bool,
-    pub(crate) has_stream: bool,
-}
-
 /// A record in a queue. A message is confirmed to its sender only when it leaves.
 pub(crate) struct Entry<T> {
     pub(crate) record: T,
     pub(crate) bytes: usize,
     pub(crate) confirmation: Option<Confirmation>,
+    /// The account of its source, if the queue pauses that rather than discard this record.
+    pub(crate) share: Option<Share>,
     /// How many published records it has replaced.
     pub(crate) skipped: u64,
     /// Whether it is a gap. Each topic has at most one, and gaps must not displace other events.
@@ -77,7 +58,12 @@ pub(crate) struct Entry<T> {
 
 impl<T> Entry<T> {
     pub(crate) fn new(record: T, bytes: usize) -> Self {
-        Self { record, bytes, confirmation: None, skipped: 0, is_gap: false }
+        Self { record, bytes, confirmation: None, share: None, skipped: 0, is_gap: false }
+    }
+
+    #[inline(always)]
+    pub(crate) fn shared(record: T, bytes: usize, share: Share) -> Self {
+        Self { record, bytes, confirmation: None, share: Some(share), skipped: 0, is_gap: false }
     }
 }
 
@@ -106,7 +92,12 @@ pub(crate) struct Queue<T> {
     unconfirmed: usize,
     /// Since when they wait without a stream.
     unread_since: Option<Instant>,
-    pub(crate) bounds: Bounds,
+    /// A queue is full when it has reached either number. So it always takes one record, of any size.
+    pub(crate) bounds: Load,
+    pub(crate) shares: Shares,
+    /// For published records: whether their subscriber has `backpressure`, and otherwise whether a publisher may still be held up.
+    pub(crate) has_backpressure: bool,
+    pub(crate) patience: Patience,
     pub(crate) is_bounded_by_host: bool,
     /// The open streams. Only those that have found the queue empty have a waker.
     pub(crate) streams: Slab<Option<Waker>>,
@@ -149,26 +140,30 @@ impl<T> Queue<T> {
         self.has_reached(self.bounds)
     }
 
-    /// Returns whether the queue is full once it has taken a record of this size.
+    fn has_reached(&self, bounds: Load) -> bool {
+        Load { records: self.len() - self.gaps.min(TOPICS_MAX), bytes: self.bytes }.reaches(bounds)
+    }
+
+    /// Returns whether the records that have a share must stay, and count only towards that.
+    fn keeps_shared(&self) -> bool {
+        !(self.streams.is_empty() || self.patience.is_over())
+    }
+
+    /// Returns whether the other records have reached these bounds.
     #[inline]
-    pub(crate) fn is_filled_by(&self, bytes: usize) -> bool {
-        self.has_reached(Bounds {
-            records: self.bounds.records - 1,
-            bytes: self.bounds.bytes.saturating_sub(bytes),
+    pub(crate) fn overflows(&self, bounds: Load) -> bool {
+        let kept = if self.keeps_shared() { self.shares.total() } else { Load::default() };
+        self.has_reached(Load {
+            records: bounds.records.saturating_add(kept.records),
+            bytes: bounds.bytes.saturating_add(kept.bytes),
         })
     }
 
-    fn has_reached(&self, bounds: Bounds) -> bool {
-        self.len() - self.gaps.min(TOPICS_MAX) >= bounds.records || self.bytes >= bounds.bytes
-    }
-
-    #[inline]
-    pub(crate) fn level(&self) -> Level {
-        Level {
-            is_half_empty: self.len() <= self.bounds.records / 2 && self.bytes <= self.bounds.bytes / 2,
-            has_reserve: !self.has_reached(self.bounds.with_reserve()),
-            has_stream: !self.streams.is_empty(),
-        }
+    /// Counts a record towards the share of its source. Also returns whether the source may have gone beyond it.
+    #[inline(always)]
+    pub(crate) fn charge(&mut self, source: Source, bytes: usize) -> (Share, bool) {
+        let share = self.shares.add(source, bytes);
+        (share, self.shares.is_over(share, self.bounds))
     }
 
     /// Says once why the senders wait, if that is because no stream is open.
@@ -220,32 +215,59 @@ impl<T> Queue<T> {
         self.streams.insert(None)
     }
 
-    #[inline]
-    pub(crate) fn push(&mut self, entry: Entry<T>, wakeups: &mut Wakeups) {
+    /// Adds an entry, and returns its record in its place.
+    #[inline(always)]
+    pub(crate) fn push(&mut self, entry: Entry<T>, wakeups: &mut Wakeups) -> &mut T {
         if self.records.is_empty() {
             self.wake(wakeups);
         }
         self.bytes += entry.bytes;
         self.gaps += usize::from(entry.is_gap);
         self.unconfirmed += usize::from(entry.confirmation.is_some());
-        self.records.push_back(entry);
+        &mut self.records.push_back_mut(entry).record
     }
 
     /// Adds a request. Its RID stands for its caller, so that the order holds across a reconnect.
     #[inline]
     pub(crate) fn push_request(&mut self, caller: &Rid, entry: Entry<T>, wakeups: &mut Wakeups) {
-        if self.by_caller.is_empty() {
+        if self.by_caller.available() == 0 {
             self.wake(wakeups);
         }
         self.bytes += entry.bytes;
         self.by_caller.push(self.by_caller.flow(caller.as_bytes()), entry);
     }
 
-    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Entry<T>> {
-        let entry = self.records.pop_front().or_else(|| self.by_caller.pop())?;
+        self.account_for_next()?;
+        self.records.pop_front().or_else(|| self.by_caller.pop())
+    }
+
+    /// Removes the next record, and passes it to `take` if `finish` accepts it. The entry stays in place until then, because a copy of it costs
+    /// as much as all else. Returns what `finish` has.
+    #[inline(always)]
+    pub(crate) fn take_next(
+        &mut self,
+        finish: impl FnOnce(&mut Entry<T>) -> bool,
+        take: &mut impl FnMut(T),
+    ) -> Option<bool> {
+        let is_taken = finish(self.account_for_next()?);
+        let record = match self.records.pop_front() {
+            Some(entry) => entry.record,
+            None => self.by_caller.pop()?.record,
+        };
+        if is_taken {
+            take(record);
+        }
+        Some(is_taken)
+    }
+
+    /// Counts the next entry as gone. The caller must remove it.
+    #[inline(always)]
+    fn account_for_next(&mut self) -> Option<&mut Entry<T>> {
+        let entry = self.records.front_mut().or_else(|| self.by_caller.peek_mut())?;
         self.popped += 1;
         self.bytes -= entry.bytes;
+        entry.share.inspect(|share| self.shares.take(*share, entry.bytes));
         self.gaps -= usize::from(entry.is_gap);
         self.unconfirmed -= usize::from(entry.confirmation.is_some());
         Some(entry)
@@ -274,11 +296,27 @@ impl<T> Queue<T> {
         self.by_caller.peek_mut().map(|entry| &mut entry.record)
     }
 
+    /// Passes over the callers whose next request `must_wait`, until [`Self::unpark`].
+    #[inline]
+    pub(crate) fn park_while(&mut self, must_wait: impl Fn(&T) -> bool) {
+        self.by_caller.park_while(|entry| must_wait(&entry.record));
+    }
+
+    pub(crate) fn unpark(&mut self, wakeups: &mut Wakeups) {
+        if self.by_caller.available() < self.by_caller.len() {
+            self.by_caller.unpark();
+            self.wake(wakeups);
+        }
+    }
+
     /// Keeps the requests that `is_kept` accepts.
     pub(crate) fn retain_requests(&mut self, mut is_kept: impl FnMut(&mut T) -> bool) {
         self.by_caller.retain(|entry| {
             let is_kept = is_kept(&mut entry.record);
-            self.bytes -= if is_kept { 0 } else { entry.bytes };
+            if !is_kept {
+                self.bytes -= entry.bytes;
+                entry.share.inspect(|share| self.shares.take(*share, entry.bytes));
+            }
             is_kept
         });
     }
@@ -296,21 +334,28 @@ impl<T> Queue<T> {
     }
 
     /// Discards the oldest records until there is room for another.
-    pub(crate) fn make_room(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) {
+    pub(crate) fn make_room(&mut self, bounds: Load, outbox: &mut Outbox<'_>) {
         while self.discard_if_full(bounds, outbox).is_some() {}
     }
 
-    /// Discards the oldest record if the queue has reached `bounds`, and returns that record.
-    pub(crate) fn discard_if_full(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) -> Option<Entry<T>> {
-        if !self.has_reached(bounds) {
+    /// Discards the oldest record if the queue overflows `bounds`, and returns that record. If that one must stay, the queue still overflows,
+    /// and the caller discards its new record instead.
+    pub(crate) fn discard_if_full(&mut self, bounds: Load, outbox: &mut Outbox<'_>) -> Option<Entry<T>> {
+        if !self.overflows(bounds) || self.keeps_shared() && self.records.front()?.share.is_some() {
             return None;
         }
         let mut entry = self.pop()?;
         if let Some(message) = entry.confirmation.take() {
             outbox.confirm_discarded(message);
         }
+        self.shares.apply(outbox);
+        self.count_discarded(1 + entry.skipped);
+        Some(entry)
+    }
+
+    pub(crate) fn count_discarded(&mut self, records: u64) {
         let before = self.discarded;
-        self.discarded += 1 + entry.skipped;
+        self.discarded += records;
         if let Some(label) =
             self.label.as_ref().filter(|_| before.checked_ilog2() < self.discarded.checked_ilog2())
         {
@@ -318,7 +363,6 @@ impl<T> Queue<T> {
                 if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
             log::warn!(logger: Deferrable, "{label} are discarded, because {why}: {} so far", self.discarded);
         }
-        Some(entry)
     }
 
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups) {
@@ -341,7 +385,7 @@ impl<T> Drop for Queue<T> {
 /// add a queue.
 pub(crate) struct Queues<T> {
     kind: Option<&'static str>,
-    bounds: Bounds,
+    bounds: Load,
     pub(crate) all: Vec<Queue<T>>,
     channels: BTreeMap<Box<str>, usize>,
     nodes: BTreeMap<Box<str>, usize>,
@@ -350,7 +394,7 @@ pub(crate) struct Queues<T> {
 }
 
 impl<T> Queues<T> {
-    pub(crate) fn new(kind: Option<&'static str>, bounds: Bounds) -> Self {
+    pub(crate) fn new(kind: Option<&'static str>, bounds: Load) -> Self {
         Self { kind, bounds, all: Vec::new(), channels: BTreeMap::new(), nodes: BTreeMap::new(), last: None }
     }
 
@@ -377,6 +421,9 @@ impl<T> Queues<T> {
             unconfirmed: 0,
             unread_since: None,
             bounds: self.bounds,
+            shares: Shares::default(),
+            has_backpressure: false,
+            patience: Patience::default(),
             is_bounded_by_host: false,
             streams: Slab::new(),
             is_abandoned: false,
@@ -428,6 +475,15 @@ impl<T> Queues<T> {
 
     pub(crate) fn discarded(&self) -> u64 {
         self.all.iter().map(|queue| queue.discarded).sum()
+    }
+
+    #[inline]
+    pub(crate) fn has_paused(&self) -> bool {
+        self.all.iter().any(|queue| queue.shares.has_paused())
+    }
+
+    pub(crate) fn has_host_bound(&self) -> bool {
+        self.all.iter().any(|queue| queue.is_bounded_by_host)
     }
 
     pub(crate) fn has_any_stream(&self) -> bool {

@@ -53,7 +53,7 @@ pub struct Request {
 /// declined as [`DeclineReason::InternalFailure`].
 ///
 /// An answer never waits, so a caller that reads slowly holds up no other. If the queue to the caller is full, a copy
-/// of the answer leaves later. The engine holds back the further requests of that caller meanwhile.
+/// of the answer leaves later. No stream yields a further request of that caller meanwhile.
 #[derive(Debug)]
 pub struct Responder {
     pub(crate) caller: ConnectionId,
@@ -94,15 +94,14 @@ impl Responder {
 
     fn answer(&mut self, answer: Result<&[&[u8]], DeclineReason>) -> Result<(), SendError> {
         let (Some(handle), Some(token)) = (&self.handle, self.token.take()) else { return Ok(()) };
-        let caller = self.caller;
         if let Some(mut state) = handle.state().lock_unless_lent() {
-            return state.answer(caller, token, answer);
+            return state.answer(token, answer);
         }
         let copy = answer.map(|parts| OwnedParts::copy(&[], parts.iter().copied()));
         handle.state().run_soon(move |state| {
             let _ = match &copy {
-                Ok(parts) => state.answer(caller, token, Ok(&parts.slices())),
-                Err(reason) => state.answer(caller, token, Err(*reason)),
+                Ok(parts) => state.answer(token, Ok(&parts.slices())),
+                Err(reason) => state.answer(token, Err(*reason)),
             };
         });
         Ok(())

@@ -5,35 +5,37 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, has_deferred, needs_checks, note_wait};
+use wakeful::internal::{
+    Answer, Answers, CHECK_INTERVAL, Deferrable, Load, Rules, Source, Ticket, WaitQueue, flush_at_drop,
+    has_deferred, needs_checks, note_wait,
+};
 use wakeful::{
-    Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
-    OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
-    Target, Unfinished,
+    Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, OwnedSessionEvent, Parts,
+    Peer, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot, Target, Unfinished,
 };
 
-use crate::answers::Answers;
 use crate::bursts::Bursts;
 use crate::causes::Causes;
 use crate::clock;
+use crate::deadlines::Deadlines;
 use crate::error::RequestError;
 use crate::feeds::Feeds;
-use crate::lines::Lines;
 use crate::pace::Pace;
-use crate::parts::OwnedParts;
-use crate::pauses::{Pauses, Place};
-use crate::pools::Pools;
-use crate::queue::{Bounds, Entry, Queue, Queues, Wakeups};
+use crate::parts::{INLINE_BYTES, OwnedParts};
+use crate::pauses::Place;
+use crate::queue::{Entry, Queue, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
-const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
-pub(crate) const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
+const REQUESTS: Load = Load { records: 256, bytes: 4 << 20 };
+pub(crate) const MESSAGES: Load = Load { records: 1024, bytes: 4 << 20 };
 /// Without backpressure, nothing slows the source of published records or events, so their queues must hold a whole burst.
-pub(crate) const PUBLISHED: Bounds = Bounds { records: wakeful::TOPICS_MAX, bytes: 64 << 20 };
-const EVENTS: Bounds = Bounds { records: 16_384, bytes: 64 << 20 };
+pub(crate) const PUBLISHED: Load = Load { records: wakeful::TOPICS_MAX, bytes: 64 << 20 };
+const EVENTS: Load = Load { records: 16_384, bytes: 64 << 20 };
 /// How long messages wait for a stream before their senders are told not to count on them. Until then no later message
 /// of the same connection is confirmed, and the drain of a sender waits.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(10);
+/// Tasks keep the order of their calls.
+const RULES: Rules = Rules { look_interval: Duration::from_millis(10), lets_pass: false };
 
 pub(crate) struct State {
     pub(crate) engine: Engine,
@@ -48,14 +50,10 @@ pub(crate) enum Call {
     Cancelled,
 }
 
-/// What the present turn has brought for the calls that wait.
+/// What the present turn has brought.
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct News {
     records: u32,
-    has_ended_request: bool,
-    /// Room has come, or a peer has changed.
-    has_change: bool,
     has_departure: bool,
     has_drained: bool,
 }
@@ -71,15 +69,16 @@ pub(crate) struct Dispatcher {
     pub(crate) bursts: Bursts,
     pub(crate) causes: Causes,
     pub(crate) feeds: Feeds,
-    pub(crate) lines: Lines,
+    pub(crate) deadlines: Deadlines,
     pub(crate) pace: Pace,
-    pub(crate) pauses: Pauses,
-    pub(crate) pools: Pools,
+    pub(crate) waiting: WaitQueue<Waker>,
     pub(crate) wakeups: Wakeups,
     /// What was left undone, once the engine has stopped.
     pub(crate) stopped: Option<Unfinished>,
     /// Whether the driver still runs. Without it no socket closes.
     pub(crate) is_driven: bool,
+    /// Whether the program has bounded a queue that can discard.
+    pub(crate) has_short_queue: bool,
     /// Whether a drain with a deadline has begun.
     pub(crate) is_draining: bool,
     /// How many of the events that `events` has discarded were messages of sessions.
@@ -107,13 +106,13 @@ impl State {
             bursts: Bursts::default(),
             causes: Causes::default(),
             feeds: Feeds::new(engine.waker()),
-            lines: Lines::new(engine.waker()),
+            deadlines: Deadlines::new(engine.waker()),
             pace: Pace::new(),
-            pauses: Pauses::default(),
-            pools: Pools::new(engine.waker()),
+            waiting: WaitQueue::new(RULES),
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,
+            has_short_queue: false,
             is_draining: false,
             session_messages_discarded: 0,
             discarded_before_drain: 0,
@@ -133,6 +132,20 @@ impl State {
             // Otherwise the time of a write to a thousand subscribers would count as a turn, and each record of a burst would leave alone.
             self.host.bursts.sent_at = clock::coarse_nanos();
         }
+    }
+
+    /// Makes a small one-way call within a burst, without the accounts of an `Attempt`. Returns whether the engine has accepted it.
+    #[inline(always)]
+    pub(crate) fn joins_burst(
+        &mut self,
+        parts: &[&[u8]],
+        call: impl FnOnce(&mut Engine) -> Result<(), SendError>,
+    ) -> bool {
+        self.host.pace.skips_step(parts)
+            && self.host.waiting.is_clear(&self.engine)
+            && has_deferred(&self.engine)
+            && self.host.bursts.is_under_way(clock::coarse_nanos())
+            && call(&mut self.engine).is_ok()
     }
 
     /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
@@ -155,21 +168,39 @@ impl State {
             note_wait(&mut engine.outbox(), request, waited);
         }
         host.calls.insert(request, Call::Pending(Waker::noop().clone()));
-        host.resume_for(request, engine);
+        if host.has_paused() {
+            let callee = Source::of_callee(&engine.outbox(), request);
+            host.review_pauses(callee, engine);
+        }
         Ok(request)
     }
 
-    /// Answers a request for a task.
+    /// Takes a call out of those that wait.
+    pub(crate) fn end_wait(
+        &mut self,
+        ticket: Ticket,
+        deadline: Option<(tokio::time::Instant, Ticket)>,
+        was_accepted: bool,
+    ) {
+        deadline.inspect(|deadline| self.host.deadlines.remove(*deadline));
+        self.host.waiting.leave(&mut self.engine, ticket, was_accepted);
+        self.host.wake_waiting(&self.engine);
+    }
+
+    /// Answers a request for a task. If the engine refuses a reply for good, the request is declined.
     #[inline]
     pub(crate) fn answer(
         &mut self,
-        caller: ConnectionId,
         token: ReplyToken,
         answer: Result<&[&[u8]], DeclineReason>,
     ) -> Result<(), SendError> {
         let mut outbox = self.host.outbox(&mut self.engine);
         self.host.bursts.note_call(clock::coarse_nanos);
-        self.host.answers.send(&mut outbox, caller, token, answer)
+        let (answers, answer) = (&mut self.host.answers, answer.map_or_else(Answer::Decline, Answer::Parts));
+        answers.send(&mut outbox, token, answer).map_err(|refused| {
+            answers.decline(&mut outbox, refused.token, DeclineReason::InternalFailure);
+            refused.error
+        })
     }
 
     /// Begins a drain, and declines the requests that no task has taken.
@@ -180,9 +211,9 @@ impl State {
             self.host.discarded_before_drain = self.host.discarded();
         }
         self.host.is_draining |= self.host.stopped.is_none();
-        self.host.wake_lines();
+        self.host.note_change(&mut self.engine);
         self.host.check_requests(&mut self.engine);
-        self.host.resume_after_change(&mut self.engine);
+        self.host.review_pauses(None, &mut self.engine);
     }
 
     /// Returns whether a stop now could lose a record that a call has accepted. Subscribers and sessions confirm nothing, so
@@ -205,12 +236,14 @@ impl State {
 
     /// Declines the requests in the abandoned queues.
     pub(crate) fn decline_abandoned(&mut self, reason: DeclineReason) {
-        let Dispatcher { requests, answers, .. } = &mut self.host;
+        let Dispatcher { requests, answers, wakeups, .. } = &mut self.host;
         for queue in requests.all.iter_mut().filter(|queue| queue.is_abandoned) {
+            let outbox = &mut self.engine.outbox();
+            queue.unpark(wakeups);
             while let Some(Entry { record: Request { mut responder, .. }, .. }) = queue.pop() {
-                let Some(token) = responder.token.take() else { continue };
-                let _ = answers.send(&mut self.engine.outbox(), responder.caller, token, Err(reason));
+                responder.token.take().into_iter().for_each(|token| answers.decline(outbox, token, reason));
             }
+            queue.shares.apply(outbox);
         }
     }
 }
@@ -229,15 +262,16 @@ impl Dispatcher {
     /// Lets the engine decline the queued requests that it would no longer take.
     pub(crate) fn check_requests(&mut self, engine: &mut Engine) {
         let mut goes_on = false;
-        for queue in &mut self.requests.all {
+        for queue in self.requests.all.iter_mut().filter(|queue| queue.len() > 0) {
+            queue.unpark(&mut self.wakeups);
             queue.retain_requests(|Request { responder, .. }| {
                 let is_kept = responder.check(engine);
                 goes_on |= responder.token.as_ref().is_some_and(needs_checks);
                 is_kept
             });
+            queue.shares.apply(&mut engine.outbox());
         }
         self.check_at = goes_on.then(|| clock::now() + CHECK_INTERVAL);
-        self.resume_after_take(engine);
     }
 
     /// Checks the requests of each queue until one may stay. That is cheap, and empties the queues that a drain concerns.
@@ -246,41 +280,38 @@ impl Dispatcher {
             while queue.next_request().is_some_and(|request| !request.responder.check(engine)) {
                 queue.pop();
             }
+            if queue.shares.has_changes() {
+                queue.shares.apply(&mut engine.outbox());
+            }
         }
-        self.resume_after_take(engine);
     }
 
     /// Does the layer's timed work. Returns when there is more.
     pub(crate) fn run_timers(&mut self, engine: &mut Engine) -> Option<Instant> {
-        let due_at = |host: &Self| {
-            [host.lines.due_at, host.pools.due_at, host.feeds.due_at, host.check_at]
+        let due_at = |host: &Self, engine: &Engine| {
+            [host.deadlines.due_at(), host.waiting.due_at(engine), host.feeds.due_at, host.check_at]
                 .into_iter()
                 .flatten()
                 .min()
         };
-        let (at, now) = (due_at(self)?, clock::now());
-        if at > now {
-            return Some(at);
+        self.deadlines.armed = due_at(self, engine);
+        let (at, now) = (self.deadlines.armed?, clock::now());
+        if at <= now {
+            self.deadlines.expire(&mut self.wakeups);
+            if self.feeds.due_at.is_some_and(|at| at <= now) {
+                self.look_at_queues(engine);
+            }
+            if self.check_at.is_some_and(|at| at <= now) {
+                self.check_requests(engine);
+            }
+            self.deadlines.armed = due_at(self, engine);
         }
-        if self.lines.due_at.is_some_and(|at| at <= now) {
-            self.lines.drop_forgotten(&mut self.wakeups);
-        }
-        if self.pools.due_at.is_some_and(|at| at <= now) {
-            self.pools.drop_forgotten(&mut self.wakeups);
-        }
-        if self.feeds.due_at.is_some_and(|at| at <= now) {
-            self.look_at_queues(engine);
-        }
-        if self.check_at.is_some_and(|at| at <= now) {
-            self.check_requests(engine);
-        }
-        due_at(self)
+        self.deadlines.armed
     }
 
     /// Wakes the waiting calls for which the turn may have changed something.
     pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
-        let News { records, has_ended_request, has_change, has_departure, has_drained } =
-            mem::take(&mut self.news);
+        let News { records, has_departure, has_drained } = mem::take(&mut self.news);
         self.bursts.note_turn();
         self.causes.follow_names(engine);
         // A handler of sessions may have begun the drain.
@@ -294,25 +325,13 @@ impl Dispatcher {
             self.give_up_unread(engine);
         }
         if has_departure {
-            self.resume_after_change(engine);
+            self.review_pauses(None, engine);
         }
-        // A peer's weight can change without an event, but not without a record that the engine keeps to itself.
-        let has_control = report.records > records;
-        let may_be_over = |error| match error {
-            SendError::RouteNotConnected(_) => has_control,
-            SendError::TooManyRequests => has_ended_request,
-            _ => false,
-        };
-        if has_change || self.stopped.is_some() {
-            self.wake_lines();
-        } else if has_control || has_ended_request {
-            self.lines.wake(&mut self.wakeups, may_be_over);
+        if self.stopped.is_some() {
+            self.waiting.follow_change(engine);
         }
-        if !self.pools.queue.is_empty() {
-            self.pools.queue.follow(engine);
-            self.pools.queue.unblock(may_be_over);
-            self.pools.wake_next(&mut self.wakeups);
-        }
+        self.waiting.follow(engine, report.records > records);
+        self.wakeups.extend(self.waiting.take_woken().map(|(_, waker)| waker.clone()));
     }
 
     /// Returns whether another turn may add to the next batch of a `recv_many`.
@@ -340,10 +359,16 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn wake_lines(&mut self) {
-        self.lines.wake(&mut self.wakeups, |_| true);
-        self.pools.queue.unblock(|_| true);
-        self.pools.wake_next(&mut self.wakeups);
+    /// Wakes the calls whose turn has come, after a change of the waiting ones outside a turn.
+    pub(crate) fn wake_waiting(&mut self, engine: &Engine) {
+        self.wakeups.extend(self.waiting.take_woken().map(|(_, waker)| waker.clone()));
+        self.waiting.due_at(engine).inspect(|at| self.deadlines.arm(*at));
+    }
+
+    /// Lets all waiting calls try again, after a change of which no event tells.
+    pub(crate) fn note_change(&mut self, engine: &mut Engine) {
+        self.waiting.follow_change(engine);
+        self.wake_waiting(engine);
     }
 
     /// Returns how many messages and published records wait in queues: in all, or only in those with a stream.
@@ -359,7 +384,6 @@ impl Dispatcher {
     }
 
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
-        self.news.has_ended_request = true;
         match self.calls.get_mut(&request) {
             None => self.report(Event::Completed { request, outcome }, outbox),
             Some(Call::Cancelled) => drop(self.calls.remove(&request)),
@@ -387,13 +411,13 @@ impl Dispatcher {
             );
         }
         for queue in &mut self.requests.all {
+            queue.unpark(&mut self.wakeups);
             while queue.pop().is_some() {}
         }
         self.requests.wake(&mut self.wakeups);
         self.messages.wake(&mut self.wakeups);
         self.published.wake(&mut self.wakeups);
         self.events.wake(&mut self.wakeups);
-        self.wake_lines();
     }
 
     /// Queues an event for the stream of events.
@@ -405,7 +429,22 @@ impl Dispatcher {
             }
             _ => 0,
         };
-        self.queue_event(Entry::new(event.into(), bytes), outbox);
+        let session = match &event {
+            Event::Session(SessionEvent::Message { session, .. } | SessionEvent::Error { session, .. }) => {
+                Some(session.id())
+            }
+            _ => None,
+        };
+        let (index, entry) = (self.events.index("", false), Entry::new(event.into(), bytes));
+        let queue = &mut self.events.all[index];
+        let Some(session) = session.filter(|_| !queue.streams.is_empty()) else {
+            return self.queue_event(entry, outbox);
+        };
+        let (share, is_over) = queue.charge(Source::Session(session), bytes);
+        queue.push(Entry { share: Some(share), ..entry }, &mut self.wakeups);
+        if is_over {
+            self.pause(Place::Events(index), (Source::Session(session), share), outbox);
+        }
     }
 
     pub(crate) fn queue_event(&mut self, entry: Entry<OwnedEvent>, outbox: &mut Outbox<'_>) {
@@ -413,7 +452,92 @@ impl Dispatcher {
         while let Some(oldest) = queue.discard_if_full(queue.bounds, outbox) {
             self.session_messages_discarded += u64::from(is_session_message(&oldest.record));
         }
+        if queue.overflows(queue.bounds) && self.stopped.is_none() {
+            return queue.count_discarded(1);
+        }
         queue.push(entry, &mut self.wakeups);
+    }
+
+    /// Queues a request.
+    #[inline]
+    fn queue_request(
+        &mut self,
+        index: usize,
+        peer: &Peer,
+        parts: Parts<'_>,
+        token: ReplyToken,
+        outbox: &mut Outbox<'_>,
+    ) {
+        if self.check_at.is_none() && needs_checks(&token) {
+            self.check_at = Some(clock::now() + CHECK_INTERVAL);
+        }
+        let responder = Responder { caller: peer.connection(), token: Some(token), handle: None };
+        let (queue, parts) = (&mut self.requests.all[index], OwnedParts::of(parts));
+        let bytes = parts.size();
+        let source = Source::Connection(peer.connection());
+        let (share, is_over) = queue.charge(source, bytes);
+        queue.push_request(
+            peer.rid(),
+            Entry::shared(Request { peer: peer.clone(), parts, responder }, bytes, share),
+            &mut self.wakeups,
+        );
+        self.feeds.watch();
+        if is_over {
+            self.pause(Place::Requests(index), (source, share), outbox);
+        }
+    }
+
+    #[inline(always)]
+    fn queue_message(&mut self, index: usize, peer: &Peer, parts: Parts<'_>, outbox: &mut Outbox<'_>) {
+        let (queue, source) = (&mut self.messages.all[index], Source::Connection(peer.connection()));
+        if queue.streams.is_empty() {
+            queue.make_room(queue.bounds.with_reserve(), outbox);
+            self.may_have_unread = true;
+        }
+        let bytes = if parts.len() == 1 { parts[0].len() } else { parts.iter().map(<[u8]>::len).sum() };
+        let (confirmation, (share, is_over)) =
+            (outbox.defer_confirmation(peer.connection()), queue.charge(source, bytes));
+        let message = Message { peer: peer.clone(), parts: OwnedParts::EMPTY };
+        queue
+            .push(Entry { confirmation, ..Entry::shared(message, bytes, share) }, &mut self.wakeups)
+            .parts
+            .fill(parts);
+        self.feeds.watch();
+        if is_over {
+            self.pause(Place::Messages(index), (source, share), outbox);
+        }
+    }
+
+    /// Handles an event that is no record of a peer or a publisher.
+    #[inline(never)]
+    fn on_notice(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        self.waiting.note(&event);
+        if self.answers.note(&event, outbox) {
+            self.requests.all.iter_mut().for_each(|queue| queue.unpark(&mut self.wakeups));
+        }
+        match event {
+            Event::CaughtUp { publisher, .. } => return self.hold_caught_up(publisher, event.into(), outbox),
+            Event::Completed { request, outcome } => {
+                self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
+                return self.complete(request, outcome, outbox);
+            }
+            // Without a handler of sessions, the engine fails their requests.
+            Event::Writable { .. } | Event::Session(SessionEvent::Request { .. }) => return,
+            Event::Gap { publisher, topic, missed, .. } => {
+                return self.report_gap(publisher, topic, missed, outbox);
+            }
+            Event::Disconnected { .. } => self.news.has_departure = true,
+            Event::Lost { peer, .. } => self.unconfirmed += peer.delivery().map_or(0, Delivery::unconfirmed),
+            Event::Drained { registration, is_complete, .. } => {
+                self.news.has_drained = true;
+                let own = self.feeds.ending.iter_mut().filter(|(end, _)| end == registration);
+                own.for_each(|(_, result)| *result = Some(is_complete));
+            }
+            Event::PublisherLost { publisher, .. } => self.drop_caught_up(publisher),
+            Event::Stopped { unfinished, .. } => self.stop(unfinished),
+            _ => {}
+        }
+        self.report(event, outbox);
     }
 }
 
@@ -421,94 +545,46 @@ fn is_session_message(event: &OwnedEvent) -> bool {
     matches!(event, OwnedEvent::Session(OwnedSessionEvent::Message { .. }))
 }
 
-impl Host for Dispatcher {
-    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+impl Dispatcher {
+    #[inline(never)]
+    fn on_any(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let Some(event) = outbox.check_copies(event, 1) else { return };
         match event {
             Event::Request { peer, channel, parts, token, .. } => {
-                self.news.records += 1;
-                let (index, caller) = (self.requests.of(peer, channel), peer.connection());
-                let queue = &mut self.requests.all[index];
+                let index = self.requests.of(peer, channel);
+                let queue = &self.requests.all[index];
                 // The engine declines what is not claimed.
-                if queue.streams.is_empty() && (queue.is_abandoned || queue.is_full()) {
-                    return;
-                }
-                let token = token.claim();
-                if self.check_at.is_none() && needs_checks(&token) {
-                    self.check_at = Some(clock::now() + CHECK_INTERVAL);
-                }
-                let responder = Responder { caller, token: Some(token), handle: None };
-                let parts = OwnedParts::of(parts);
-                let bytes = parts.size();
-                let entry = Entry::new(Request { peer: peer.clone(), parts, responder }, bytes);
-                queue.push_request(peer.rid(), entry, &mut self.wakeups);
-                self.feeds.watch();
-                if queue.is_full() {
-                    self.pause(Place::Requests(index), peer, outbox);
+                if !(queue.streams.is_empty() && (queue.is_abandoned || queue.is_full())) {
+                    self.queue_request(index, peer, parts, token.claim(), outbox);
                 }
             }
             Event::Message { peer, channel, parts, .. } => {
-                self.news.records += 1;
-                let (index, parts) = (self.messages.of(peer, channel), OwnedParts::of(parts));
-                let queue = &mut self.messages.all[index];
-                if queue.streams.is_empty() {
-                    queue.make_room(queue.bounds.with_reserve(), outbox);
-                    self.may_have_unread = true;
-                }
-                let (bytes, confirmation) = (parts.size(), outbox.defer_confirmation(peer.connection()));
-                queue.push(
-                    Entry { confirmation, ..Entry::new(Message { peer: peer.clone(), parts }, bytes) },
-                    &mut self.wakeups,
-                );
-                self.feeds.watch();
-                if queue.is_full() {
-                    self.pause(Place::Messages(index), peer, outbox);
-                }
+                let index = self.messages.of(peer, channel);
+                self.queue_message(index, peer, parts, outbox);
             }
             Event::Published { publisher, topic, parts, sequence, .. } => {
-                self.news.records += 1;
                 let parts = OwnedParts::copy(topic, parts.iter());
-                let record = Published { publisher: publisher.clone(), parts, sequence };
-                self.queue_published(record, outbox);
+                self.queue_published(Published { publisher: publisher.clone(), parts, sequence }, outbox);
             }
-            Event::CaughtUp { publisher, .. } => self.hold_caught_up(publisher, event.into(), outbox),
-            Event::Completed { request, outcome } => {
-                self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
-                self.complete(request, outcome, outbox);
+            _ => return self.on_notice(event, outbox),
+        }
+        self.news.records += 1;
+    }
+}
+
+impl Host for Dispatcher {
+    /// Small messages have a path of their own, on which the event is never built in memory.
+    #[inline(always)]
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        match event {
+            Event::Message { peer, channel, parts, .. }
+                if parts.len() == 1 && parts[0].len() <= INLINE_BYTES =>
+            {
+                let index = self.messages.of(peer, channel);
+                self.queue_message(index, peer, parts, outbox);
+                self.news.records += 1;
             }
-            Event::Writable { peer, .. } => {
-                self.news.has_change = true;
-                if let Some(peer) = peer {
-                    self.answers.resume(outbox, peer.connection());
-                }
-            }
-            // Without a handler of sessions, the engine fails their requests.
-            Event::Session(SessionEvent::Request { .. }) => {}
-            Event::Gap { publisher, topic, missed, .. } => self.report_gap(publisher, topic, missed, outbox),
-            Event::Session(_) => self.report(event, outbox),
-            _ => {
-                self.news.has_change = true;
-                match event {
-                    Event::Disconnected { peer, .. } => {
-                        self.pauses.note_disconnected(peer);
-                        self.news.has_departure = true;
-                    }
-                    Event::Lost { peer, .. } => {
-                        self.pauses.note_lost(peer);
-                        self.unconfirmed += peer.delivery().map_or(0, Delivery::unconfirmed);
-                        self.answers.resume(outbox, peer.connection());
-                    }
-                    Event::Drained { registration, is_complete, .. } => {
-                        self.news.has_drained = true;
-                        let own = self.feeds.ending.iter_mut().filter(|(end, _)| end == registration);
-                        own.for_each(|(_, result)| *result = Some(is_complete));
-                    }
-                    Event::PublisherLost { publisher, .. } => self.drop_caught_up(publisher),
-                    Event::Stopped { unfinished, .. } => self.stop(unfinished),
-                    _ => {}
-                }
-                self.report(event, outbox);
-            }
+            _ => self.on_any(event, outbox),
         }
     }
 }

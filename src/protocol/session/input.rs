@@ -25,7 +25,7 @@ use crate::logs::anonymous;
 use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::sessions::{Group, InputEnd, Port, READ_BYTES, Role, SessionLink, Sessions, Stage};
-use crate::wire::session;
+use crate::wire::session::{self, Kind};
 
 /// A session with held requests is read until it has buffered this much, to find the pings and pongs behind them. A
 /// larger limit costs memory for each such session. A smaller one hides those heartbeats sooner.
@@ -79,6 +79,28 @@ pub(crate) fn read_limit(core: &mut Core, key: Key) -> usize {
         link.reading.watermark = None;
     }
     bytes.min(READ_BYTES)
+}
+
+/// Pauses or resumes a session.
+pub(crate) fn set_paused(core: &mut Core, key: Key, is_paused: bool) {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let Some(open) = link.open_mut() else { return };
+    open.is_paused = is_paused;
+    if !is_paused && open.is_holding {
+        core.rotation.note_readable(link.socket);
+    }
+}
+
+/// Holds the packet that the `input` of a paused session begins with. Heartbeats and the answers to the host's requests pass.
+#[cold]
+pub(crate) fn holds_for_pause(link: &mut SessionLink, input: &[u8]) -> bool {
+    let frame = session::parse(input, link.limits.payload_bytes_max).ok().flatten();
+    let holds = frame.is_some_and(|it| matches!(it.kind, Kind::Send | Kind::Request(_) | Kind::Error(None)));
+    if let Some(open) = link.open_mut().filter(|_| holds) {
+        open.is_holding = true;
+        link.reading.is_throttled = true;
+    }
+    holds
 }
 
 /// Adjusts a link's reservation after its input buffer has changed, and grants free memory to the waiting links.

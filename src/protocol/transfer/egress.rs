@@ -381,7 +381,7 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
 
 /// Returns whether the host's pause applies to this connection. It never applies to the completion lane of a mesh.
 pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
-    core.is_paused(connection.topology) && connection.lane == Lane::Application
+    (connection.is_paused || core.is_paused(connection.topology)) && connection.lane == Lane::Application
 }
 
 /// Sends the payload and the last confirmation of a connection that is about to end, and drops what does not fit. It

@@ -7,6 +7,9 @@
 //! A subscriber has no credit to withhold. Only its own pressure pauses it, and its sockets are then not read at all, so
 //! that TCP holds its publishers back. Their beacons stay unread too, so such a pause is no watched time.
 //!
+//! A layer pauses single connections instead. One with a socket of its own is paused like any other. Behind a listener of libzmq, the socket
+//! goes on, and only that peer's records are held.
+//!
 //! There can be thousands of connections, so [`set`] only begins a scan, which calls [`follow`] for each in steps.
 
 use smallvec::SmallVec;
@@ -17,10 +20,11 @@ use crate::fanout::Pause;
 use crate::liveness::PEER_DEADLINE;
 use crate::logs::About;
 use crate::state::Core;
-use crate::state::connection::Connection;
+use crate::state::connection::{Connection, Side};
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
-use crate::state::table::Traffic;
+use crate::state::peer::ConnectionId;
+use crate::state::table::{Attached, Traffic};
 use crate::state::topology::TopologyEnd;
 
 /// Sets the pressure of one topology, or with `None` that of the engine.
@@ -31,15 +35,50 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
         return;
     }
     core.log_detail(About::Host, format_args!("pressure: {pressure:?}"));
+    follow_all(core);
+}
+
+/// Pauses or resumes one connection.
+pub(crate) fn set_for_connection(core: &mut Core, id: ConnectionId, is_paused: bool) {
+    let whole = core.topologies.iter().find(|(_, it)| it.paused_for == Some(id)).map(|(index, _)| index);
+    if let Some(topology) = whole.filter(|_| !is_paused) {
+        core.topologies.get_mut(topology).paused_for = None;
+        return follow_all(core);
+    }
+    let is_shared = core.table.find(id).is_some_and(|it| has_shared_socket(core, it));
+    let Some(connection) = core.table.find_mut(id) else { return };
+    let (account, topology) = (connection.account, connection.topology);
+    // Only credit bounds the hold of one peer on a shared socket.
+    if is_paused && is_shared && !connection.has_credit() {
+        core.topologies.get_mut(topology).paused_for = Some(id);
+        return follow_all(core);
+    }
+    connection.is_paused = is_paused;
+    if matches!(connection.side, Side::Loopback) {
+        let is_paused = is_paused || core.is_paused(topology);
+        return core.loopback.set_paused(id.index(), is_paused);
+    }
+    core.rotation.set_peer_paused(account, is_paused);
+    // This ends a run of records on the fast path.
+    core.ends.scan.announce();
+    follow(core, id.index());
+}
+
+fn has_shared_socket(core: &Core, connection: &Connection) -> bool {
+    core.table.socket(connection.socket).is_some_and(|it| matches!(it.attached, Attached::Listener { .. }))
+}
+
+fn follow_all(core: &mut Core) {
     for index in core.topologies.iter().map(|(index, _)| index).collect::<SmallVec<_, 8>>() {
         let end = &core.topologies.get(index).end;
         if let TopologyEnd::Mesh(node) = end {
-            let is_paused = core.is_paused(index);
+            let is_paused =
+                core.is_paused(index) || core.table.get(node.loopback).is_some_and(|it| it.is_paused);
             core.loopback.set_paused(node.loopback, is_paused);
         }
         // All peers of a libzmq listener share its socket. The scan would miss a socket that has no connection yet.
         for socket in end.listening().into_iter().flatten() {
-            follow_socket(core, socket, index);
+            follow_socket(core, socket, core.is_paused(index));
         }
     }
     core.ends.scan.begin(core.table.end());
@@ -47,12 +86,15 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
 
 /// Pauses or resumes a connection, as its topology demands.
 pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
-    let Some(&Connection { socket, topology, .. }) = core.table.get(index) else { return };
+    let Some(connection) = core.table.get(index) else { return };
+    let Connection { socket, topology, is_paused: is_paused_alone, .. } = *connection;
     let is_paused = if core.topologies.subscribing(topology).is_some() {
         follow_subscriber(core, index)
     } else {
-        follow_socket(core, socket, topology);
-        core.is_paused(topology)
+        let pauses_socket =
+            core.is_paused(topology) || is_paused_alone && !has_shared_socket(core, connection);
+        follow_socket(core, socket, pauses_socket);
+        pauses_socket || is_paused_alone
     };
     if is_paused {
         return;
@@ -75,10 +117,10 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
     };
-    let Some(Connection { feed: Some(feed), topology, check, .. }) = table.get_mut(index) else {
+    let Some(Connection { feed: Some(feed), topology, check, is_paused, .. }) = table.get_mut(index) else {
         return false;
     };
-    if topologies.get(*topology).pressure == Pressure::Paused {
+    if *is_paused || topologies.get(*topology).pressure == Pressure::Paused {
         rotation.stop_reading(key);
         let time_left =
             check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);
@@ -97,11 +139,11 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
 }
 
 /// Pauses or resumes a socket in the rotation. Completion lanes are never paused.
-fn follow_socket(core: &mut Core, socket: SocketIx, topology: TopologyIx) {
+fn follow_socket(core: &mut Core, socket: SocketIx, is_paused: bool) {
     let Some(socket) = core.table.socket(socket).filter(|it| it.traffic == Traffic::Application) else {
         return;
     };
-    if core.is_paused(topology) {
+    if is_paused {
         core.rotation.pause(socket.key, core.config.pause_limits());
     } else {
         core.rotation.resume(socket.key);

@@ -198,6 +198,8 @@ pub(crate) struct Connection {
     /// Whether replies have filled the queue to this peer, so that its further requests wait. Both lanes of a pair
     /// have the same value.
     pub(crate) holds_requests: bool,
+    /// Whether the host has paused this connection alone.
+    pub(crate) is_paused: bool,
     /// Only a connection with credit uses its window.
     pub(crate) window: Window,
     pub(crate) assembly: Option<Assembly>,
@@ -269,6 +271,7 @@ impl Connection {
             listed: Listed::default(),
             wants_room: false,
             holds_requests: false,
+            is_paused: false,
             window: Window::new(),
             assembly: None,
             ledger: Ledger::default(),

@@ -78,6 +78,8 @@ pub(crate) struct Sending {
     pub(crate) abandoned: Tracked<TimerHeap<ClockTime>>,
     /// How often a place has returned, at any member.
     pub(crate) places_freed: u64,
+    /// How many clients and mesh nodes have had a first ready peer.
+    pub(crate) starts: u64,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
     /// Publishers whose open envelope will be sent soon.

@@ -66,8 +66,11 @@ pub(crate) struct Open {
     pub(crate) unfinished_since: Option<WatchTime>,
     /// The bytes that requests and their replies have been charged since the send queue last had room.
     pub(crate) overdraft: u32,
-    /// Whether the input begins with a *held* request: one that waits until its reply has room in the send queue.
+    /// Whether the input begins with a *held* packet: a request that waits until its reply has room in the send queue, or any packet
+    /// for the host during a pause.
     pub(crate) is_holding: bool,
+    /// Whether the host has paused this session.
+    pub(crate) is_paused: bool,
     /// Until when held requests can delay the closing notice of a drain.
     pub(crate) held_until: Option<WatchTime>,
     /// Whether a send has failed with `WouldBlock`, so that the host is owed `Writable`.

@@ -18,6 +18,8 @@ pub(crate) struct Stats {
     pub(crate) losses: VecDeque<Loss>,
     /// The durations of all turns.
     pub(crate) turns: Histogram,
+    /// As a layer has last reported it.
+    pub(crate) calls_waiting: usize,
 }
 
 impl Stats {

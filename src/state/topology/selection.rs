@@ -47,7 +47,7 @@ pub(crate) fn select(
     };
     let (end, mut picked) = (&mut topology.end, None);
     if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
-        if let Some(owner) = owner(end, table, channel, key) {
+        if let Some(owner) = owner(end, table, channel, fnv1a(key)) {
             return Ok(Destination::Connection(owner.id.index()));
         }
     } else if topology.policy.balancing == Balancing::RoundRobin {
@@ -87,26 +87,27 @@ fn pending(member: &Connection, requests: &Requests, is_request: bool) -> u64 {
     u64::from(requests.count(member.id.index().number()) + given_up) + messages
 }
 
-/// Returns the member of a channel that owns a key.
+/// Returns the member of a channel that owns the key with this hash.
 pub(crate) fn owner<'t>(
     end: &TopologyEnd,
     table: &'t Table,
     channel: &ChannelName,
-    key: &[u8],
+    key: u64,
 ) -> Option<&'t Connection> {
-    let key = fnv1a(key);
     serving(end, table, channel).max_by_key(|each| score(key, rid_hash(each)))
 }
 
 /// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.
-pub(super) fn score(key: u64, rid_hash: u64) -> u64 {
+#[inline]
+pub(crate) fn score(key: u64, rid_hash: u64) -> u64 {
     mix(key ^ rid_hash)
 }
 
-pub(super) fn rid_hash(member: &Connection) -> u64 {
+pub(crate) fn rid_hash(member: &Connection) -> u64 {
     member.peer.as_ref().map_or(0, |peer| mix(fnv1a(peer.rid().as_bytes())))
 }
 
+#[inline]
 fn mix(number: u64) -> u64 {
     Draws::new(number).next()
 }
@@ -237,14 +238,22 @@ pub(crate) fn evidence(
     }
 }
 
+/// Returns the connection of the server or node that a target names by its RID, if that takes calls.
+pub(crate) fn named(topologies: &Topologies, table: &Table, to: Target<'_>) -> Option<ConnectionId> {
+    let destination = match to {
+        Target::Node(mesh, rid) => node(topologies, table, mesh, rid),
+        Target::Server(channel, rid) => server(topologies, table, channel, rid),
+        _ => None,
+    };
+    let Some(Destination::Connection(index)) = destination else { return None };
+    table.get(index).map(|it| it.id)
+}
+
 /// Returns the connection to one server of a channel; `None` if this engine is no client of that channel.
-fn server(
-    topologies: &mut Topologies,
-    table: &Table,
-    channel: &ChannelName,
-    rid: &Rid,
-) -> Option<Destination> {
-    let TopologyEnd::Client { selector } = &topologies.called(channel)?.end else { return None };
+fn server(topologies: &Topologies, table: &Table, channel: &ChannelName, rid: &Rid) -> Option<Destination> {
+    let TopologyEnd::Client { selector } = &topologies.get(topologies.client(channel)?).end else {
+        return None;
+    };
     let mut servers = selector.all().filter_map(|intent| table.get(connected(table, intent)?));
     let named =
         servers.find(|it| it.peer.as_ref().is_some_and(|peer| peer.rid() == rid) && takes_work(table, it));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use wakeful::internal::Start;
 use wakeful::{
     CHECK_INTERVAL, ChannelName, ConnectionId, ConnectionStatus, Delivery, Event, MeshName, RoundTrip,
     SendError, Snapshot,
@@ -104,10 +105,12 @@ fn deliver(
     accounts: &mut Accounts,
 ) -> Outcome {
     let (mut seen, mut result) = (Snapshot::default(), None);
-    let (mut progress, mut since) = ([0; 3], Instant::now());
+    let (mut progress, mut since, mut start) = ([0; 3], Instant::now(), Start::default());
     loop {
         let mut refusal = None;
-        if result.is_none() {
+        if result.is_none()
+            && !start.holds_back(&caller.engine, caller.route.target()?, Some(flags.dial.timeout()))
+        {
             match send(caller, records, accounts) {
                 Ok(Stop::Later) => {}
                 Ok(Stop::Refused(error)) => refusal = Some(error),

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from ._native import _EngineOptions, _Payload, _To
     from .events import Event
 
-    _Attempted = RequestId | Wait | None
-
 # A task that never has to wait lets the other tasks run after these seconds.
 _SLICE = 0.002
 # A dropped engine waits these seconds longer than `close` for a receiver that has stalled.
@@ -78,17 +76,15 @@ class AsyncEngine(BaseEngine):
             raise RuntimeError("an AsyncEngine needs a running event loop: make it within a coroutine") from None
         self._requests: dict[RequestId, asyncio.Future[Any]] = {}
         self._readers = _Line()
-        self._senders: dict[tuple[object, bool], _Line] = {}
-        # The requests that wait for a place in a pool, by their tickets. The native module decides their order.
-        self._pooled = _Line()
+        # The calls that wait, by their tickets. The native module decides their order.
+        self._waiting = _Line()
         # For a short delay, uvloop returns a plain handle, which does not know its time.
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0
         self._yield_at = 0.0
         self._callbacks = _Callbacks(self)
         self._descriptor, self._bell = self._descriptors()
-        self._is_watching = False
-        self._watch(True)
+        self._loop.add_reader(self._descriptor, self._callbacks.turn)
         self._loop.add_reader(self._bell, self._callbacks.turn)
 
     def __del__(self) -> None:
@@ -111,6 +107,8 @@ class AsyncEngine(BaseEngine):
         result = self._attempt(to, parts, timeout, False, None)
         if isinstance(result, Wait):
             await self._insist(to, parts, False, result)
+        elif self._waiting:
+            self._wake()
 
     async def publish_wait(
         self, channel: str, topic: str | Buffer, /, *parts: _Payload, timeout: float | None = None
@@ -127,13 +125,11 @@ class AsyncEngine(BaseEngine):
         """Sends a request, and returns its reply. Cancelling the task cancels the request."""
         self._check_loop()
         result = self._attempt(to, parts, timeout, True, None)
-        while isinstance(result, Wait):
-            if result.ticket is None:
-                result = await self._insist(to, parts, True, result)
-            else:
-                result = await self._await_place(to, parts, result)
+        if isinstance(result, Wait):
+            result = await self._insist(to, parts, True, result)
+        elif self._waiting:
+            self._wake()
         assert result is not None
-        self._watch(True)
         answer = self._requests[result] = self._loop.create_future()
         self._callbacks.awaited.add(answer)
         try:
@@ -216,7 +212,7 @@ class AsyncEngine(BaseEngine):
         self._close(None)
 
     def _leave_loop(self) -> None:
-        self._watch(False)
+        self._loop.remove_reader(self._descriptor)
         self._loop.remove_reader(self._bell)
         self._descriptor = self._bell = -1
         if self._timer:
@@ -224,9 +220,8 @@ class AsyncEngine(BaseEngine):
         for answer in self._requests.values():
             if not answer.done():
                 answer.set_exception(ClosedError("the engine is closed"))
-        for line in (self._readers, *self._senders.values()):
-            line.advance()
-        for waiting in self._pooled.values():
+        self._readers.advance()
+        for waiting in self._waiting.values():
             _release(waiting)
 
     def _check_loop(self) -> None:
@@ -239,47 +234,31 @@ class AsyncEngine(BaseEngine):
         await asyncio.sleep(0)
         self._yield_at = monotonic() + _SLICE
 
-    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> _Attempted:
-        """Repeats a refused call until it succeeds, raises, or has to wait for a pool."""
-        line, place = self._senders.setdefault((to, is_request), _Line()), object()
-        try:
-            while True:
-                await self._wait(line, place, wait.seconds)
-                result = self._attempt(to, parts, None, is_request, wait)
-                if not isinstance(result, Wait) or result.ticket is not None:
-                    return result
-                wait = result
-        finally:
-            line.leave(place)
-            if not line:
-                self._senders.pop((to, is_request), None)
-
-    async def _await_place(self, to: Any, parts: tuple[Any, ...], wait: Wait) -> _Attempted:
-        """Repeats a request whenever it is its turn, until it succeeds, raises, or its target is no pool any more."""
+    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> RequestId | None:
+        """Repeats a refused call whenever it is its turn, until it succeeds or raises."""
         ticket = wait.ticket
         try:
             while True:
-                if self._advance_pooled() != ticket:
-                    await self._wait(self._pooled, ticket, wait.seconds)
-                result = self._attempt(to, parts, None, True, wait)
-                if not isinstance(result, Wait) or result.ticket is None:
+                await self._wait(self._waiting, ticket, wait.seconds)
+                result = self._attempt(to, parts, None, is_request, wait)
+                if not isinstance(result, Wait):
                     return result
                 wait = result
         finally:
-            self._pooled.pop(ticket, None)
-            self._advance_pooled(ticket)
+            self._waiting.pop(ticket, None)
+            self._wake(ticket)
 
-    def _advance_pooled(self, leaving: int | None = None) -> int | None:
-        """Wakes the request that may try now, and returns its ticket."""
-        ticket = self._next_ticket(leaving)
-        if ticket in self._pooled:
-            _release(self._pooled[ticket])
-        return ticket
+    def _wake(self, leaving: int | None = None) -> None:
+        """Wakes the calls that may try now."""
+        for ticket in self._take_woken(leaving):
+            if ticket in self._waiting:
+                _release(self._waiting[ticket])
 
     async def _wait(self, line: _Line, place: object, seconds: float | None) -> None:
         self._check_loop()
-        self._watch(True)
         future = line[place] = self._loop.create_future()
+        if self._waiting:
+            self._wake()
         timer = None if seconds is None else self._loop.call_later(seconds, _release, future)
         self._callbacks.awaited.add(future)
         try:
@@ -290,16 +269,8 @@ class AsyncEngine(BaseEngine):
                 timer.cancel()
         self._yield_at = monotonic() + _SLICE
 
-    def _watch(self, is_wanted: bool) -> None:
-        if is_wanted != self._is_watching and self._descriptor >= 0:
-            self._is_watching = is_wanted
-            if is_wanted:
-                self._loop.add_reader(self._descriptor, self._callbacks.turn)
-            else:
-                self._loop.remove_reader(self._descriptor)
-
     def _turn(self) -> None:
-        answers, pumped = self._pump(not self._senders and not self._pooled)
+        answers, pumped = self._pump()
         for request, result in answers:
             answer = self._requests.pop(request, None)
             if answer is None or answer.done():
@@ -310,12 +281,8 @@ class AsyncEngine(BaseEngine):
                 answer.set_result(result)
         if pumped.has_events:
             self._readers.advance()
-        if pumped.has_changed:
-            for line in self._senders.values():
-                line.advance()
-        if self._pooled:
-            self._advance_pooled()
-        self._watch(not pumped.is_resting)
+        if self._waiting:
+            self._wake()
         # A timer that comes too early does no harm, so most turns leave it alone.
         if (seconds := pumped.seconds) is not None:
             when = self._loop.time() + seconds

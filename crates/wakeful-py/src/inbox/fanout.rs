@@ -4,9 +4,10 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use wakeful::internal::{Load, Source};
 use wakeful::{self as w, Outbox};
 
-use super::{CEILING, Inbox, Item, Kind, Load, Numbered};
+use super::{CEILING, Counted, Inbox, Item, Kind, Numbered, Slowed};
 use crate::events::Copied;
 use crate::notices::Notice;
 
@@ -24,16 +25,27 @@ impl Inbox {
         (parts, sequence): (w::Parts<'_>, Option<w::Sequence>),
         outbox: &mut Outbox<'_>,
     ) {
-        if publisher.has_backpressure() {
-            let bytes = self.push_published(publisher, topic, (Copied::of(parts), sequence), Kind::Paced);
-            return self.feeds.load(publisher.channel(), bytes, self.bound, outbox);
+        let may_hold_up = !(self.has_own_bound || publisher.keeps_latest() || self.pauses.patience.is_over());
+        let slowed = if publisher.has_backpressure() {
+            Source::of_published(outbox).map(|source| (Slowed::Paced, source))
+        } else {
+            Source::of_awaited(outbox).filter(|_| may_hold_up).map(|source| (Slowed::Awaited, source))
+        };
+        if let Some((slowed, source)) = slowed {
+            let copied = Copied::of(parts);
+            let kind = self.charge(slowed, source, topic.len() + copied.bytes(), outbox);
+            return self.push_published(publisher, topic, (copied, sequence), kind);
         }
         if publisher.keeps_latest() && self.replace(publisher, topic, (parts, sequence), outbox) {
             return;
         }
-        let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
-        let Load { records, bytes } = self.loads[kind as usize];
-        self.shrunk_by.take_if(|_| self.loads[Kind::Published as usize].records == 0);
+        let kind = if publisher.keeps_latest() { Counted::Latest } else { Counted::Published };
+        let Load { mut records, mut bytes } = self.loads[kind as usize];
+        if self.pauses.patience.is_over() && !publisher.keeps_latest() {
+            let awaited = self.pauses.total(Slowed::Awaited);
+            (records, bytes) = (records + awaited.records, bytes + awaited.bytes);
+        }
+        self.shrunk_by.take_if(|_| self.loads[Counted::Published as usize].records == 0);
         if records >= self.published_max(publisher.keeps_latest()) || bytes >= self.ceiling_bytes() {
             if !publisher.keeps_latest() {
                 self.shrunk_by.get_or_insert(0);
@@ -53,22 +65,24 @@ impl Inbox {
         } else if let Some(records) = &mut self.shrunk_by {
             *records = records.saturating_add(1);
         }
-        self.push_published(publisher, topic, (Copied::of(parts), sequence), kind);
+        self.push_published(publisher, topic, (Copied::of(parts), sequence), Kind::Counted(kind));
     }
 
-    /// Adds a record, and returns its size.
     #[inline]
-    fn push_published(
-        &mut self,
-        publisher: &w::PublisherInfo,
-        topic: &[u8],
-        record: Numbered,
-        kind: Kind,
-    ) -> usize {
+    fn push_published(&mut self, publisher: &w::PublisherInfo, topic: &[u8], record: Numbered, kind: Kind) {
         let bytes = topic.len() + record.0.bytes();
         let item = Item::Published(self.share(publisher), SmallVec::from(topic), record, 0);
         self.push(item, kind, bytes);
-        bytes
+    }
+
+    /// Returns the most published records that may wait under the default bound.
+    #[inline]
+    pub(super) fn published_ceiling(&self) -> Load {
+        Load { records: w::TOPICS_MAX, bytes: self.ceiling_bytes() }
+    }
+
+    fn ceiling_bytes(&self) -> usize {
+        self.bound.bytes.saturating_mul(CEILING)
     }
 
     /// Returns how many published records may wait. The large ceiling is for bursts: for a program that is always too slow, it would
@@ -91,7 +105,7 @@ impl Inbox {
         } else if self.gaps.len() < GAPS_MAX {
             self.gaps.insert(key, records);
             let gap = Item::Gap(self.share(publisher), SmallVec::from(topic), 0);
-            self.push(gap, Kind::Own, 0);
+            self.push(gap, Kind::Counted(Counted::Own), 0);
         } else {
             self.count_dropped(0, 1);
         }
@@ -145,7 +159,7 @@ impl Inbox {
         if sequence.is_some_and(|it| !self.has_brought_last(publisher, topic, it)) {
             return false;
         }
-        let is_full = self.loads[Kind::Latest as usize].bytes >= self.ceiling_bytes();
+        let is_full = self.loads[Counted::Latest as usize].bytes >= self.ceiling_bytes();
         let Some((copied, _, bytes)) = self.waiting(publisher, topic) else { return false };
         // A retained record can come again, and then nothing is skipped.
         if sequence.is_some() && copied.1 == sequence {
@@ -156,7 +170,7 @@ impl Inbox {
         }
         *copied = (Copied::of(parts), sequence);
         let (before, after) = (std::mem::replace(bytes, topic.len() + copied.0.bytes()), *bytes);
-        let load = &mut self.loads[Kind::Latest as usize];
+        let load = &mut self.loads[Counted::Latest as usize];
         load.bytes = load.bytes - before + after;
         outbox.note_skipped(publisher, topic, 1);
         true
@@ -170,8 +184,8 @@ impl Inbox {
         }
         // The inbox does not count the bytes of a gap, and the topic of a skipped record can have any length.
         let topic = if topic.len() > w::TOPIC_BYTES_MAX { b"" } else { topic };
-        if self.has_room_for_news(Kind::Gap) {
-            self.push(Item::Notice(Notice::gap(publisher, topic, records)), Kind::Gap, 0);
+        if self.has_room_for_news(Counted::Gap) {
+            self.push(Item::Notice(Notice::gap(publisher, topic, records)), Kind::Counted(Counted::Gap), 0);
         } else {
             self.merge_gap(publisher, topic, records);
         }
@@ -179,7 +193,7 @@ impl Inbox {
 
     /// Notes that the next item is the record of this topic.
     fn index_next(&mut self, publisher: &w::PublisherInfo, topic: &[u8], sequence: Option<w::Sequence>) {
-        if self.latest.len() > 4 * self.loads[Kind::Latest as usize].records + 16 {
+        if self.latest.len() > 4 * self.loads[Counted::Latest as usize].records + 16 {
             self.latest.retain(|_, number| *number >= self.popped);
         }
         self.latest.insert(self.key(publisher, topic), self.next_number());

@@ -1,118 +1,124 @@
-//! The requests of peers in the inbox. They leave by turns of their callers, so that a flood cannot starve a quiet caller.
+//! The requests in the inbox. They leave by turns of their callers, so that a flood cannot starve a quiet caller.
 //!
-//! All other events wait in one line, and each has a number. A request notes its place in that line. The events of one peer
-//! always leave in order, and so do all events while only one caller has requests here:
-//!
-//! * Of the request whose turn it is and the first event of the line, the older one leaves.
-//! * But that event stays while its peer has earlier requests. Meanwhile only requests that are older than it leave, so it never
-//!   waits for more than it would in one line.
+//! While a peer or a session has requests here, its further events wait behind them in its *flow*. All other events wait in one line, and
+//! each has a number. An event in a flow notes its place in that line, and leaves only after the earlier events of the line. So the events of
+//! one sender always leave in order, and hold up no other sender's.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use wakeful as w;
-use wakeful::internal::{CHECK_INTERVAL, FairQueue, Flow, needs_checks};
+use wakeful::internal::{CHECK_INTERVAL, FairQueue, Flow, Source, needs_checks};
 
 use super::{Addressee, Inbox, Item, Kind};
-use crate::answers::Unsent;
-use crate::events::{Copied, Origin};
-use crate::state::now;
+use crate::clock::now;
 
 struct Waiting {
-    origin: Arc<Origin>,
-    copied: Copied,
     /// `None` only while it is checked.
-    token: Option<w::ReplyToken>,
-    /// The number of the first event that has come after it.
+    item: Option<Item>,
+    kind: Kind,
+    bytes: usize,
+    /// The number of the first event of the line that has come after it.
     place: u64,
+}
+
+/// Whom an event is from, or about.
+#[derive(Clone, Copy)]
+pub(super) enum Sender<'a> {
+    /// Its RID stands for it, so that the order holds across a reconnect.
+    Peer(&'a w::Peer),
+    Session(w::SessionId),
 }
 
 #[derive(Default)]
 pub(super) struct Requests {
-    /// A RID stands for a caller, so that the order holds across a reconnect.
-    by_caller: FairQueue<Waiting>,
+    flows: FairQueue<Waiting>,
     /// When they are checked next.
     check_at: Option<Instant>,
 }
 
 impl Requests {
+    /// Returns how many events can leave now.
     #[inline]
-    pub(super) fn len(&self) -> usize {
-        self.by_caller.len()
+    pub(super) fn available(&self) -> usize {
+        self.flows.available()
     }
 
-    fn flow_of(&self, peer: &w::Peer) -> Flow {
-        self.by_caller.flow(peer.rid().as_bytes())
+    pub(super) fn unpark(&mut self) {
+        self.flows.unpark();
+    }
+
+    fn flow_of(&self, sender: Sender<'_>) -> Flow {
+        match sender {
+            Sender::Peer(peer) => self.flows.flow(peer.rid().as_bytes()),
+            Sender::Session(id) => self.flows.flow(&id),
+        }
     }
 }
 
 impl Inbox {
+    /// Adds an event of a sender.
     #[inline]
-    pub(super) fn push_request(&mut self, origin: Arc<Origin>, copied: Copied, token: w::ReplyToken) {
-        if self.requests.check_at.is_none() && needs_checks(&token) {
+    pub(super) fn push_from(&mut self, sender: Sender<'_>, item: Item, kind: Kind, bytes: usize) {
+        let token = item.token();
+        let flow =
+            (token.is_some() || !self.requests.flows.is_empty()).then(|| self.requests.flow_of(sender));
+        let Some(flow) = flow.filter(|flow| token.is_some() || self.requests.flows.first_of(*flow).is_some())
+        else {
+            return self.push(item, kind, bytes);
+        };
+        if self.requests.check_at.is_none() && token.is_some_and(needs_checks) {
             self.requests.check_at = Some(now() + CHECK_INTERVAL);
         }
-        let (flow, place) = (self.requests.flow_of(&origin.peer), self.next_number());
-        self.load(Kind::Served, copied.bytes());
-        self.requests.by_caller.push(flow, Waiting { origin, copied, token: Some(token), place });
+        self.load(kind, bytes);
+        self.requests.flows.push(flow, Waiting { item: Some(item), kind, bytes, place: self.next_number() });
     }
 
-    /// Returns whether a request must leave before the first event of the line. If so, it is that request's turn.
+    /// Passes over the callers that have no room for their last answer.
     #[inline]
-    pub(super) fn is_request_next(&mut self) -> bool {
-        let (requests, popped) = (&mut self.requests, self.popped);
-        let Some(next) = requests.by_caller.peek() else { return false };
-        if next.place <= popped {
-            return true;
+    pub(super) fn park_held(&mut self) {
+        if !self.unsent.is_empty() {
+            let is_held = |caller| self.unsent.holds(caller);
+            self.requests.flows.park_while(|it| it.item.as_ref().and_then(Item::caller).is_some_and(is_held));
         }
-        let sender = self.items.front().and_then(|(item, ..)| item.sender());
-        let earliest = sender.and_then(|peer| requests.by_caller.first_of(requests.flow_of(peer)));
-        if earliest.is_none_or(|request| request.place > popped) {
-            return false;
-        }
-        // This ends at that earliest request, if not before.
-        while requests.by_caller.peek().is_some_and(|request| request.place > popped) {
-            requests.by_caller.skip_turn();
-        }
-        true
     }
 
-    /// Removes the request whose turn it is.
+    /// Returns whether the flow whose turn it is goes before the first event of the line.
     #[inline]
-    pub(super) fn pop_request(&mut self) -> Option<Item> {
-        let Waiting { origin, copied, token, .. } = self.requests.by_caller.pop()?;
-        self.unload(Kind::Served, copied.bytes(), None);
-        Some(Item::Request(origin, copied, token?))
+    pub(super) fn is_flow_next(&mut self) -> bool {
+        let is_older = |inbox: &Self| inbox.requests.flows.peek().is_some_and(|it| it.place <= inbox.popped);
+        // `Drained` must follow all events of its registration.
+        if matches!(self.items.front(), Some((Item::Notice(notice), ..)) if notice.0 == "Drained") {
+            for _ in 0..self.requests.flows.turns() {
+                if is_older(self) {
+                    break;
+                }
+                self.requests.flows.skip_turn();
+            }
+        }
+        is_older(self)
     }
 
-    /// Returns when [`Inbox::check_requests`] is due.
+    /// Removes the first event of the flow whose turn it is.
+    #[inline]
+    pub(super) fn pop_from_flow(&mut self) -> Option<Item> {
+        let Waiting { item, kind, bytes, .. } = self.requests.flows.pop()?;
+        self.unload(kind, bytes);
+        item
+    }
+
+    /// Returns when the requests need a check.
     #[inline]
     pub(crate) fn check_at(&self) -> Option<Instant> {
-        self.requests.check_at.filter(|_| self.requests.len() > 0)
+        self.requests.check_at.filter(|_| !self.requests.flows.is_empty())
     }
 
-    /// Lets the engine decline the requests of peers that have waited too long, so that their callers can go elsewhere.
-    pub(crate) fn check_requests(&mut self, engine: &mut w::Engine) {
+    /// Lets the engine decline the requests that have waited too long, so that their callers can go elsewhere.
+    pub(super) fn check_requests(&mut self, engine: &mut w::Engine) {
         let mut goes_on = false;
-        self.retain_peer_requests(|token, _| {
+        self.retain_requests(|token, _| {
             engine.check_request(token).inspect(|token| goes_on |= needs_checks(token))
         });
         self.requests.check_at = goes_on.then(|| now() + CHECK_INTERVAL);
-    }
-
-    fn retain_peer_requests(
-        &mut self,
-        mut check: impl FnMut(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
-    ) {
-        let mut by_caller = std::mem::take(&mut self.requests.by_caller);
-        by_caller.retain(|Waiting { origin, copied, token, .. }| {
-            *token = token.take().and_then(|token| check(token, Addressee::Topology(origin.peer.topology())));
-            if token.is_none() {
-                self.unload(Kind::Served, copied.bytes(), None);
-            }
-            token.is_some()
-        });
-        self.requests.by_caller = by_caller;
     }
 
     /// Passes the token of each waiting request through `check`, with its channel or mesh. Forgets those that do not come back.
@@ -120,34 +126,67 @@ impl Inbox {
         &mut self,
         mut check: impl FnMut(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
     ) {
-        self.retain_peer_requests(&mut check);
-        // The requests of sessions wait in the line, whose numbers must stay.
-        for at in 0..self.items.len() {
-            let (item, kind, bytes) = &mut self.items[at];
-            let Item::SessionRequest(session, ..) = item else { continue };
-            let (session, kind, bytes) = (session.id(), *kind, *bytes);
-            if let Some(kept) = std::mem::replace(item, Item::Removed).with_token(&mut check) {
-                *item = kept;
-            } else {
-                self.removed += 1;
-                self.unload(kind, bytes, Some(session));
+        let mut flows = std::mem::take(&mut self.requests.flows);
+        flows.retain(|Waiting { item, kind, bytes, .. }| {
+            *item = item.take().and_then(|item| item.with_token(&mut check));
+            if item.is_none() {
+                self.unload(*kind, *bytes);
             }
-        }
+            item.is_some()
+        });
+        self.requests.flows = flows;
     }
 
     /// Declines the waiting requests for which `is_chosen`, because the engine or a registration ends.
     pub(crate) fn decline_requests(
         &mut self,
         engine: &mut w::Engine,
-        unsent: &mut Unsent,
         is_chosen: impl Fn(Addressee<'_>) -> bool,
     ) {
+        let mut chosen = Vec::new();
         self.retain_requests(|token, addressee| {
             if !is_chosen(addressee) {
                 return Some(token);
             }
-            unsent.decline(engine, token, w::DeclineReason::ShuttingDown);
+            chosen.push(token);
             None
         });
+        chosen.into_iter().for_each(|token| self.decline(engine, token, w::DeclineReason::ShuttingDown));
+    }
+}
+
+impl Item {
+    #[inline]
+    fn token(&self) -> Option<&w::ReplyToken> {
+        if let Self::Request(.., token) | Self::SessionRequest(.., token) = self { Some(token) } else { None }
+    }
+
+    fn caller(&self) -> Option<Source> {
+        match self {
+            Self::Request(origin, ..) => Some(Source::Connection(origin.peer.connection())),
+            Self::SessionRequest(session, ..) => Some(Source::Session(session.id())),
+            _ => None,
+        }
+    }
+
+    /// Passes the token of a request through `check`.
+    #[inline]
+    pub(super) fn with_token(
+        self,
+        check: impl FnOnce(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
+    ) -> Option<Self> {
+        Some(match self {
+            Self::Request(origin, copied, token) => {
+                let token = check(token, Addressee::Topology(origin.peer.topology()))?;
+                Self::Request(origin, copied, token)
+            }
+            Self::SessionRequest(session, packet, token) => {
+                let to =
+                    Addressee::Sessions { channel: session.channel(), is_listener: !session.is_dialled() };
+                let token = check(token, to)?;
+                Self::SessionRequest(session, packet, token)
+            }
+            other => other,
+        })
     }
 }

@@ -75,12 +75,12 @@ async fn gateway_and_player() -> (wakeful_tokio::Handle, wakeful_tokio::Handle, 
 async fn a_drain_is_incomplete_if_the_event_queue_discards_messages_of_sessions_but_not_for_other_events() {
     for messages in [0, 5] {
         let (gateway, player, session) = gateway_and_player().await;
-        let events = gateway.events().bounded(1, usize::MAX);
+        drop(gateway.events().bounded(1, usize::MAX));
         for _ in 0..messages {
             player.with(|engine| engine.push(session, Packet::new("move", b"north"))).unwrap();
         }
         let drained = gateway.drain(LONG).await;
-        assert!(events.discarded() > messages);
+        assert!(gateway.events().discarded() > messages);
         assert_eq!((drained.discarded, drained.is_incomplete), (messages, messages > 0));
     }
 }

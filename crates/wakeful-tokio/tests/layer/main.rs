@@ -3,6 +3,7 @@
 mod bursts;
 mod clock;
 mod ends;
+mod fairness;
 mod fanout;
 mod hints;
 mod lending;

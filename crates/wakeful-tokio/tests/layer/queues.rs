@@ -5,14 +5,14 @@ use std::pin::Pin;
 
 use futures_core::Stream;
 use tokio::task::JoinSet;
-use wakeful::{DeclineReason, MeshName, MeshNode, Pressure, Transport, Weight};
+use wakeful::{DeclineReason, MeshName, MeshNode, Transport, Weight};
 use wakeful_tokio::{Handle, RequestError};
 
 use crate::support::*;
 
 /// Returns whether a full queue has paused the only registration of an engine.
 fn is_paused(handle: &Handle) -> bool {
-    handle.with(|engine| engine.snapshot().topologies[0].pressure == Pressure::Paused)
+    handle.with(|engine| engine.snapshot().connections.iter().any(|it| it.is_paused))
 }
 
 #[test]

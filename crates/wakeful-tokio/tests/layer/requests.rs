@@ -139,10 +139,10 @@ fn a_caller_that_reads_nothing_holds_up_no_other_and_loses_no_reply() {
             calls.spawn(async move { slow.request(&work, &[b"?"], LONG).await });
         }
         until(|| requests.queued() == 30).await;
-        for _ in 0..29 {
-            requests.recv().await.unwrap().responder.reply(&[&LARGE]).unwrap();
-        }
-        drop(requests.recv().await);
+        let mut taken = Vec::new();
+        assert_eq!(requests.recv_many(&mut taken, 30).await, 30);
+        taken.drain(..29).for_each(|request| request.responder.reply(&[&LARGE]).unwrap());
+        drop(taken);
         tokio::spawn(echo(requests));
         assert_eq!(&other.request(&work, &[b"served"], LONG).await.unwrap()[0], b"served");
         slow.with(|engine| engine.set_pressure(wakeful::Pressure::Running));

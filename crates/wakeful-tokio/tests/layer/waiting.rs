@@ -197,14 +197,14 @@ async fn a_handler_that_computes_lets_other_tasks_run_after_few_records() {
 #[tokio::test]
 async fn calls_and_streams_that_never_wait_let_other_tasks_run() {
     let (server, client, work) = pair(Transport::Direct);
-    let mut messages = server.messages(&work);
+    let mut messages = server.messages(&work).bounded(2_000, usize::MAX);
     client.send(&work, &[b"the server is ready"]).await.unwrap();
     let has_run = neighbour();
-    for _ in 0..200 {
+    for _ in 0..1_100 {
         client.send(&work, &[b"."]).await.unwrap();
     }
     assert!(has_run.load(Ordering::Relaxed));
-    until(|| messages.queued() == 201).await;
+    until(|| messages.queued() == 1_101).await;
     let has_run = neighbour();
     for _ in 0..200 {
         messages.recv().await.unwrap();

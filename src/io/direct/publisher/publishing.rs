@@ -38,6 +38,7 @@ impl Publisher {
         if let Some(index) = index {
             self.topics.entry(index).count += 1;
         }
+        self.mark_if_awaited(is_lossless);
         if self.connected[Form::Plain as usize] > 0 && self.assign(record.topic, PLAIN) == PLAIN {
             let contents = Contents { records: 1, is_lossless, ..Contents::default() };
             self.stagings[Form::Plain as usize].put_plain(record, contents, pool);
@@ -83,12 +84,21 @@ impl Publisher {
         if wanted[Form::Enveloped as usize] {
             enveloped.put_enveloped(record, (self.topics.source, place), contents, pool);
             enveloped.note_retained(version);
+            self.mark_if_awaited(is_lossless);
             // A newer envelope would replace only the last of a topic's, and leave many stale records.
             if self.keeps_latest && self.numbering == Numbering::ByAgreement {
-                enveloped.close_envelope();
+                self.stagings[Form::Enveloped as usize].close_envelope();
             }
         }
         Ok(())
+    }
+
+    /// Tells agreed subscribers that the host waits for them, so that a layer pushes back instead of discarding.
+    #[inline]
+    fn mark_if_awaited(&mut self, is_lossless: bool) {
+        if is_lossless && self.numbering == Numbering::ByAgreement {
+            self.stagings[Form::Enveloped as usize].mark_awaited();
+        }
     }
 
     /// Publishes a message of the engine. If the publisher is always numbered, the counts of all topics precede a

@@ -158,6 +158,15 @@ impl Staging {
         pool.give_back(mem::replace(&mut self.bytes, larger));
     }
 
+    /// Marks the open envelope as awaited.
+    #[inline]
+    pub(super) fn mark_awaited(&mut self) {
+        if let Some(open) = &self.open {
+            let at = self.bytes.len() - open.envelope_bytes;
+            crate::wire::numbered::mark_awaited(&mut self.bytes[at..]);
+        }
+    }
+
     /// Adds a record to the open envelope, if that has the same topic and room. Then returns the index of the topic, if
     /// it has one.
     #[inline]

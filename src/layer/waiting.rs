@@ -1,0 +1,608 @@
+//! The calls that wait for a peer, for room or for a place. The queue holds no payload, and says only whose turn it is to try again.
+//!
+//! Each call waits in the [line](super::goal) of its destination. A line whose call the engine has refused is *blocked*, and filed under its
+//! *obstacle*. An event unblocks only the lines whose obstacle it can have cleared, so a turn costs nothing for the others.
+//!
+//! A waiter of a line that is not blocked gets a *grant*, and is woken. Most lines have one grant at a time, which keeps their order. A line
+//! that can use any member of a pool has one for each free place, so all are filled at once. Within a pool, the older request goes first: a
+//! grant is put off, or taken back, while an older request could need the same place.
+//!
+//! For example, request 1 waits for the owner of its key, A, and requests 2 and 3 for any member. Places return at A and B. Requests 1 and 2
+//! get grants. A new request for B waits for them, because it is younger.
+//!
+//! A woken call may never try, as a future in a `select!` whose other arm is busy. After three looks it is dropped from its line, and joins
+//! again with its old ticket if it ever tries.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
+use std::hash::RandomState;
+use std::time::{Duration, Instant};
+
+use smallvec::SmallVec;
+
+use super::goal::{Filing, Goal, KeyedClass, LineId, Need, Route};
+use super::source::Source;
+use super::start::Start;
+use crate::clock::RealTime;
+use crate::engine::Engine;
+use crate::error::{NoRoute, SendError};
+use crate::host::{Event, SessionEvent};
+use crate::state::Core;
+use crate::state::connection::sending::CallsSoFar;
+use crate::state::ids::TopologyIx;
+use crate::state::peer::ConnectionId;
+use crate::state::topology::{handover, selection};
+
+/// A woken call must try within so many looks. Time alone would not do: after a thread was blocked, each task must get to run first.
+const LOOKS_MAX: u8 = 3;
+
+/// How the callers of a layer behave.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules {
+    /// The least time between two looks for woken calls that do not try.
+    pub look_interval: Duration,
+    /// Whether a new call passes those that only the line has held back, except in a pool. Threads that send in loops would otherwise never
+    /// leave the line, and pay for a wake-up with each call.
+    pub lets_pass: bool,
+}
+
+/// The position of a call in the order of all calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket(pub u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Obstacle {
+    /// The queue or the places of one member.
+    Room(Source),
+    /// The places of all members of a channel.
+    AnyPlace,
+    /// Whatever `Event::Writable` without a peer ends: full members or subscribers, or the earlier owner of a key.
+    AnyRoom,
+    RequestsMax,
+    Route,
+}
+
+struct Waiter<W> {
+    line: LineId,
+    waker: W,
+    /// For a call by key, its class and the hash of its key.
+    key: Option<(u64, u64)>,
+    was_refused: bool,
+    is_call: bool,
+}
+
+struct Line {
+    route: Route,
+    /// Its waiters without a grant.
+    waiting: BTreeSet<Ticket>,
+    /// How many have a grant, and how many the engine has refused.
+    granted: usize,
+    refused: usize,
+    /// The engine's last refusal.
+    error: SendError,
+    obstacle: Option<Obstacle>,
+}
+
+/// The waiting calls of one [`KeyedClass`], and what their lines follow from.
+struct Group {
+    class: KeyedClass,
+    waiters: usize,
+    digest: u64,
+    /// The members with that digest. An owner is found far quicker here than in the engine's table.
+    hashes: Vec<(u64, ConnectionId)>,
+    awaited: Vec<CallsSoFar>,
+}
+
+/// The waiting calls of one engine. `W` is what its layer needs to wake one.
+pub struct WaitQueue<W> {
+    rules: Rules,
+    waiters: BTreeMap<Ticket, Waiter<W>>,
+    lines: HashMap<LineId, Line>,
+    groups: HashMap<u64, Group>,
+    blocked: BTreeSet<(Obstacle, LineId)>,
+    /// The lines that are not blocked, and may need a further grant.
+    ready: BTreeSet<LineId>,
+    grants: BTreeMap<Ticket, Need>,
+    /// The waiters that were woken and have not tried, each with the looks since.
+    woken: BTreeMap<Ticket, u8>,
+    /// Those of them that the layer has not been told.
+    to_wake: Vec<Ticket>,
+    look_at: Option<RealTime>,
+    start: Start,
+    issued: u64,
+    calls: usize,
+    /// The engine's count of returned places when the lines were last unblocked for it.
+    places_freed: u64,
+    hasher: RandomState,
+}
+
+impl<W: Clone> WaitQueue<W> {
+    /// Returns an empty queue.
+    pub fn new(rules: Rules) -> Self {
+        let (waiters, lines, groups, blocked, ready, grants, woken, to_wake, start) = Default::default();
+        let (issued, calls, places_freed, hasher) = (0, 0, 0, RandomState::new());
+        Self {
+            rules,
+            waiters,
+            lines,
+            groups,
+            blocked,
+            ready,
+            grants,
+            woken,
+            to_wake,
+            look_at: None,
+            start,
+            issued,
+            calls,
+            places_freed,
+            hasher,
+        }
+    }
+
+    /// Returns whether a new call may try without asking [`holds_back`](Self::holds_back).
+    #[inline]
+    pub fn is_clear(&self, engine: &Engine) -> bool {
+        self.waiters.is_empty() && self.start.is_over(engine.core_ref())
+    }
+
+    /// Returns whether a call waits for a pool.
+    pub fn is_in_pool(&self, ticket: Ticket) -> bool {
+        self.waiters.get(&ticket).is_some_and(|it| self.lines[&it.line].route.pool.is_some())
+    }
+
+    /// Returns whether a call has a reason to try again.
+    pub fn is_woken(&self, ticket: Ticket) -> bool {
+        self.woken.contains_key(&ticket) || !self.waiters.contains_key(&ticket)
+    }
+
+    // ---- Calls ----
+
+    /// Returns what keeps a call waiting, or `None` if it must try now. That attempt must end in [`refuse`](Self::refuse), or, if the call
+    /// has a `ticket` by then, in [`leave`](Self::leave).
+    pub fn holds_back(
+        &mut self,
+        engine: &mut Engine,
+        goal: Goal<'_>,
+        ticket: &mut Option<Ticket>,
+        waker: &W,
+    ) -> Option<SendError> {
+        let core = engine.core_ref();
+        self.follow_places(core);
+        if let Some(waiter) = ticket.and_then(|it| self.waiters.get_mut(&it)) {
+            waiter.waker.clone_from(waker);
+        } else if !self.waiters.is_empty() {
+            let filing = Filing::of(core, &self.hasher, goal, self.issued);
+            let (route, awaited) = self.route(core, &filing);
+            if ticket.is_some() || self.must_join(&route) {
+                self.join(core, ticket, (goal, filing, route, awaited), waker);
+            }
+        }
+        self.settle(engine);
+        if let Some(ticket) = ticket {
+            self.woken.remove(ticket);
+            if let Some(waiter) = self.waiters.get(ticket).filter(|_| !self.grants.contains_key(ticket)) {
+                return Some(self.lines[&waiter.line].error);
+            }
+        }
+        let Goal::Call { to, timeout, .. } = goal else { return None };
+        let error = SendError::RouteNotConnected(NoRoute::Unavailable);
+        self.start.holds_back(engine, to, timeout).then(|| {
+            self.refuse(engine, goal, ticket, waker, error);
+            error
+        })
+    }
+
+    /// Notes that the engine has refused a call with an error that its goal [outlasts](Goal::outlasts).
+    pub fn refuse(
+        &mut self,
+        engine: &mut Engine,
+        goal: Goal<'_>,
+        ticket: &mut Option<Ticket>,
+        waker: &W,
+        error: SendError,
+    ) {
+        let core = engine.core_ref();
+        self.follow_places(core);
+        // The attempt can have changed the route, so the call is filed anew.
+        let filing = Filing::of(core, &self.hasher, goal, self.issued);
+        let (route, awaited) = self.route(core, &filing);
+        ticket.inspect(|ticket| _ = self.remove(*ticket));
+        let id = route.line;
+        let own = self.join(core, ticket, (goal, filing, route, awaited), waker);
+        self.unblock_line(id);
+        let (Some(line), Some(waiter)) = (self.lines.get_mut(&id), self.waiters.get_mut(&own)) else {
+            return;
+        };
+        let obstacle = match (error, &line.route) {
+            (SendError::TooManyRequests, _) => Obstacle::RequestsMax,
+            (SendError::RouteNotConnected(_), _) => Obstacle::Route,
+            (_, Route { member: Some(member), .. }) => Obstacle::Room(*member),
+            (_, Route { any_of: Some(_), .. }) => Obstacle::AnyPlace,
+            _ => Obstacle::AnyRoom,
+        };
+        let had_route = !matches!(std::mem::replace(&mut line.error, error), SendError::RouteNotConnected(_));
+        (waiter.was_refused, line.refused, line.obstacle) = (true, line.refused + 1, Some(obstacle));
+        self.blocked.insert((obstacle, id));
+        // The wait for a peer can have a limit of its own, which must begin for all.
+        if had_route && obstacle == Obstacle::Route {
+            self.wake_line(id);
+            self.woken.remove(&own);
+        }
+        self.settle(engine);
+    }
+
+    /// Removes a call that `was_accepted`, or waits no longer.
+    pub fn leave(&mut self, engine: &mut Engine, ticket: Ticket, was_accepted: bool) {
+        let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
+        self.follow_places(core);
+        self.remove(ticket);
+        // If it has taken its member's last place, the next request need not try to learn that.
+        if let Some((id, line)) =
+            id.filter(|_| was_accepted).and_then(|id| Some((id, self.lines.get_mut(&id)?)))
+            && let (Some(_), Some(member), None) = (line.route.pool, line.route.member, line.obstacle)
+            && member.has_place(core) == Some(false)
+        {
+            (line.error, line.obstacle) = (SendError::WouldBlock, Some(Obstacle::Room(member)));
+            self.blocked.insert((Obstacle::Room(member), id));
+        }
+        self.settle(engine);
+    }
+
+    fn must_join(&self, route: &Route) -> bool {
+        let line = self.lines.get(&route.line);
+        if route.pool.is_some() {
+            line.is_some() || !self.ready.is_empty() || self.grants.values().any(|it| it.pool == route.pool)
+        } else {
+            line.is_some_and(|line| !self.rules.lets_pass || line.refused > 0)
+        }
+    }
+
+    /// Returns the present route. Older calls with the same key must be in its line by then.
+    fn route(&mut self, core: &Core, filing: &Filing) -> (Route, Option<CallsSoFar>) {
+        match filing {
+            Filing::Fixed(route) => (route.clone(), None),
+            Filing::Keyed(class, key) => {
+                // Between turns, a member can only leave. That moves no key of the others.
+                let takes_work = |id| core.table.find(id).is_some_and(|it| it.takes_work());
+                let group = self.groups.get(&class.id).filter(|it| it.awaited.is_empty());
+                let owner = group.and_then(|it| it.owner(*key)).filter(|id| takes_work(*id)).or_else(|| {
+                    self.follow_owners(core, class.id);
+                    class.owner(core, *key)
+                });
+                class.route(core, &self.hasher, *key, owner)
+            }
+        }
+    }
+
+    fn join(
+        &mut self,
+        core: &Core,
+        ticket: &mut Option<Ticket>,
+        (goal, filing, route, awaited): (Goal<'_>, Filing, Route, Option<CallsSoFar>),
+        waker: &W,
+    ) -> Ticket {
+        self.issued += 1;
+        let (ticket, mut key) = (*ticket.get_or_insert(Ticket(self.issued)), None);
+        if let Filing::Keyed(class, hash) = filing {
+            key = Some((class.id, hash));
+            let new = || Group {
+                digest: class.members.digest(core),
+                hashes: class.members.hashes(core),
+                class,
+                waiters: 0,
+                awaited: Vec::new(),
+            };
+            let group = self.groups.entry(key.unwrap_or_default().0).or_insert_with(new);
+            group.waiters += 1;
+            group.note_awaited(awaited);
+        }
+        let is_call = !matches!(goal, Goal::Change);
+        self.calls += usize::from(is_call);
+        self.insert(
+            ticket,
+            Waiter { line: route.line, waker: waker.clone(), key, was_refused: false, is_call },
+            route,
+        );
+        ticket
+    }
+
+    fn insert(&mut self, ticket: Ticket, waiter: Waiter<W>, route: Route) {
+        let (id, error) = (route.line, SendError::WouldBlock);
+        let new = || Line {
+            route: route.clone(),
+            waiting: BTreeSet::new(),
+            granted: 0,
+            refused: 0,
+            error,
+            obstacle: None,
+        };
+        let line = self.lines.entry(id).or_insert_with(new);
+        line.route = route;
+        line.waiting.insert(ticket);
+        line.refused += usize::from(waiter.was_refused);
+        if line.obstacle.is_none() {
+            self.ready.insert(id);
+        }
+        self.waiters.insert(ticket, Waiter { line: id, ..waiter });
+    }
+
+    fn remove(&mut self, ticket: Ticket) -> Option<()> {
+        let waiter = self.take_from_line(ticket)?;
+        self.woken.remove(&ticket);
+        self.calls -= usize::from(waiter.is_call);
+        let (class, _) = waiter.key?;
+        let group = self.groups.get_mut(&class)?;
+        group.waiters -= 1;
+        if group.waiters == 0 {
+            self.groups.remove(&class);
+        }
+        Some(())
+    }
+
+    fn take_from_line(&mut self, ticket: Ticket) -> Option<Waiter<W>> {
+        let waiter = self.waiters.remove(&ticket)?;
+        let line = self.lines.get_mut(&waiter.line)?;
+        let had_grant = self.grants.remove(&ticket).is_some();
+        let was_first = had_grant || line.waiting.first() == Some(&ticket);
+        line.waiting.remove(&ticket);
+        line.granted -= usize::from(had_grant);
+        line.refused -= usize::from(waiter.was_refused);
+        let is_empty = line.waiting.is_empty() && line.granted == 0;
+        // The next call may be smaller, or have another key. Free places are counted again only after the last grant.
+        if was_first && line.granted == 0 {
+            self.unblock_line(waiter.line);
+        }
+        if is_empty {
+            self.lines.remove(&waiter.line);
+        }
+        Some(waiter)
+    }
+
+    // ---- Changes of the engine ----
+
+    /// Notes an event, unless it only brings a record for the program.
+    pub fn note(&mut self, event: &Event<'_>) {
+        match event {
+            _ if self.blocked.is_empty() => {}
+            Event::Completed { .. } | Event::Session(SessionEvent::Completed { .. }) => {
+                self.unblock(Obstacle::RequestsMax)
+            }
+            Event::Writable { peer, .. } => {
+                peer.inspect(|peer| self.unblock(Obstacle::Room(Source::Connection(peer.connection()))));
+                self.unblock(Obstacle::AnyPlace);
+                self.unblock(Obstacle::AnyRoom);
+            }
+            Event::Session(SessionEvent::Writable { session, .. } | SessionEvent::Closed { session, .. }) => {
+                self.unblock(Obstacle::Room(Source::Session(session.id())));
+            }
+            Event::Session(_) | Event::Gap { .. } | Event::CaughtUp { .. } => {}
+            _ => self.unblock_all(),
+        }
+    }
+
+    /// Call this after each turn. A peer's weight can change without an event, but only if the turn `has_read` a record that brought none.
+    #[inline]
+    pub fn follow(&mut self, engine: &mut Engine, has_read: bool) {
+        if !self.is_clear(engine) {
+            self.follow_turn(engine, has_read);
+        }
+    }
+
+    fn follow_turn(&mut self, engine: &mut Engine, has_read: bool) {
+        if self.start.follow(engine.core_ref()) || has_read {
+            self.unblock(Obstacle::Route);
+        }
+        let core = engine.core_ref();
+        self.follow_places(core);
+        for class in self.groups.keys().copied().collect::<SmallVec<_, 4>>() {
+            self.follow_owners(core, class);
+        }
+        if self.look_at.take_if(|at| *at <= core.clock.now()).is_some() {
+            self.look();
+        }
+        self.settle(engine);
+    }
+
+    /// Lets all lines try again, after a change of which no event tells.
+    pub fn follow_change(&mut self, engine: &mut Engine) {
+        self.unblock_all();
+        self.follow(engine, false);
+    }
+
+    /// A returned place is known a turn before its `Event::Writable`.
+    fn follow_places(&mut self, core: &Core) {
+        if std::mem::replace(&mut self.places_freed, core.sending.places_freed) != self.places_freed {
+            self.unblock(Obstacle::AnyPlace);
+            let has_place = |(obstacle, line): &&(Obstacle, LineId)| {
+                matches!(obstacle, Obstacle::Room(member) if member.has_place(core) == Some(true))
+                    && self.lines[line].route.pool.is_some()
+            };
+            for (_, line) in self.blocked.iter().filter(has_place).copied().collect::<SmallVec<_, 8>>() {
+                self.unblock_line(line);
+            }
+        }
+    }
+
+    /// Files the calls of a class anew, if a key can have moved.
+    fn follow_owners(&mut self, core: &Core, class: u64) {
+        let Some(group) = self.groups.get_mut(&class) else { return };
+        let has_changed =
+            std::mem::replace(&mut group.digest, group.class.members.digest(core)) != group.digest;
+        if !has_changed
+            && !group.awaited.iter().any(|it| handover::is_finished(&core.table, &core.requests, *it))
+        {
+            return;
+        }
+        group.awaited.clear();
+        group.hashes = group.class.members.hashes(core);
+        let keys = self
+            .waiters
+            .iter()
+            .filter_map(|(ticket, it)| Some((*ticket, it.key.filter(|key| key.0 == class)?.1)));
+        let route = |(ticket, key)| {
+            let (route, awaited) = group.class.route(core, &self.hasher, key, group.owner(key));
+            group.note_awaited(awaited);
+            (ticket, route)
+        };
+        for (ticket, route) in keys.map(route).collect::<Vec<_>>() {
+            if let Some(waiter) = self.take_from_line(ticket) {
+                self.insert(ticket, waiter, route);
+            }
+        }
+    }
+
+    fn unblock(&mut self, obstacle: Obstacle) {
+        let lines = (obstacle, LineId(0))..=(obstacle, LineId(u64::MAX));
+        while let Some(&(_, id)) = self.blocked.range(lines.clone()).next() {
+            self.unblock_line(id);
+        }
+    }
+
+    fn unblock_all(&mut self) {
+        while let Some(&(_, id)) = self.blocked.first() {
+            self.unblock_line(id);
+        }
+    }
+
+    fn unblock_line(&mut self, id: LineId) {
+        if let Some(obstacle) = self.lines.get_mut(&id).and_then(|line| line.obstacle.take()) {
+            self.blocked.remove(&(obstacle, id));
+        }
+        self.ready.insert(id);
+    }
+
+    // ---- Grants ----
+
+    /// Gives the grants that are due, and tells the engine how many calls wait.
+    fn settle(&mut self, engine: &mut Engine) {
+        engine.set_calls_waiting(self.calls);
+        let core = engine.core_ref();
+        if !self.ready.is_empty() {
+            self.grant_in_order(core);
+        }
+        if self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
+            self.look_at = Some(core.clock.now().plus(self.rules.look_interval));
+        }
+    }
+
+    fn grant_in_order(&mut self, core: &Core) {
+        let ready = std::mem::take(&mut self.ready);
+        let mut oldest: BinaryHeap<_> = ready.into_iter().filter_map(|id| self.next_of(id)).collect();
+        // The pools in which an older request waits for any place.
+        let mut exhausted = SmallVec::<Option<TopologyIx>, 4>::new();
+        // The free places of the last such line.
+        let mut known = None;
+        while let Some(Reverse((ticket, id))) = oldest.pop() {
+            if self.next_of(id) != Some(Reverse((ticket, id))) {
+                continue;
+            }
+            let need = self.lines[&id].route.need();
+            let younger = need.pool.iter().flat_map(|_| self.grants.range(ticket..));
+            let younger = younger.filter(|(_, other)| need.competes_with(**other)).map(|(ticket, _)| *ticket);
+            for ticket in younger.collect::<SmallVec<_, 8>>() {
+                oldest.extend(self.take_grant_back(ticket));
+            }
+            let has_place = if need.pool.is_none() {
+                true
+            } else if let Some(members) = &self.lines[&id].route.any_of {
+                let free = known
+                    .filter(|(line, _)| *line == id)
+                    .map_or_else(|| members.free_places(core), |it| it.1);
+                known = Some((id, free));
+                // One request tries even without a known place, to learn what the obstacle is.
+                let has_place = self.grants.values().filter(|it| it.pool == need.pool).count() < free.max(1);
+                exhausted.extend((!has_place).then_some(need.pool));
+                has_place
+            } else {
+                !exhausted.contains(&need.pool)
+                    && !self.grants.values().any(|other| need.competes_with(*other))
+            };
+            let Some(line) = self.lines.get_mut(&id).filter(|_| has_place) else {
+                self.ready.extend((self.lines[&id].granted == 0).then_some(id));
+                continue;
+            };
+            line.waiting.remove(&ticket);
+            line.granted += 1;
+            self.grants.insert(ticket, need);
+            oldest.extend(self.next_of(id));
+            self.wake(ticket);
+        }
+    }
+
+    /// Returns the waiter of a line that may be next to get a grant.
+    fn next_of(&self, id: LineId) -> Option<Reverse<(Ticket, LineId)>> {
+        let line = self
+            .lines
+            .get(&id)
+            .filter(|it| it.obstacle.is_none() && (it.granted == 0 || it.route.any_of.is_some()))?;
+        line.waiting.first().map(|ticket| Reverse((*ticket, id)))
+    }
+
+    fn take_grant_back(&mut self, ticket: Ticket) -> Option<Reverse<(Ticket, LineId)>> {
+        self.grants.remove(&ticket);
+        let id = self.waiters.get(&ticket)?.line;
+        let line = self.lines.get_mut(&id)?;
+        line.granted -= 1;
+        line.waiting.insert(ticket);
+        self.next_of(id)
+    }
+
+    fn wake(&mut self, ticket: Ticket) {
+        if !self.woken.contains_key(&ticket) {
+            self.woken.insert(ticket, 0);
+            self.to_wake.push(ticket);
+        }
+    }
+
+    fn wake_line(&mut self, id: LineId) {
+        let waiting = self.lines.get(&id).into_iter().flat_map(|line| &line.waiting);
+        waiting.copied().collect::<Vec<_>>().into_iter().for_each(|ticket| self.wake(ticket));
+    }
+
+    /// Drops the woken calls that do not try. All behind them are woken, so that further such calls are dropped together.
+    fn look(&mut self) {
+        self.woken.values_mut().for_each(|looks| *looks += 1);
+        let forgotten = self.woken.iter().filter(|(_, looks)| **looks >= LOOKS_MAX);
+        let forgotten: Vec<_> =
+            forgotten.filter_map(|(ticket, _)| Some((*ticket, self.waiters.get(ticket)?.line))).collect();
+        forgotten.iter().for_each(|(ticket, _)| _ = self.remove(*ticket));
+        let lines: BTreeSet<_> = forgotten.into_iter().map(|(_, line)| line).collect();
+        lines.into_iter().for_each(|line| self.wake_line(line));
+    }
+
+    // ---- What the layer must do ----
+
+    /// Returns whether [`take_woken`](Self::take_woken) may have any.
+    #[inline]
+    pub fn has_woken(&self) -> bool {
+        !self.to_wake.is_empty()
+    }
+
+    /// Returns the calls to wake, in their order. Do that after each change of the queue.
+    pub fn take_woken(&mut self) -> impl Iterator<Item = (Ticket, &W)> {
+        let tickets = self.to_wake.drain(..).filter(|ticket| self.woken.contains_key(ticket));
+        tickets.filter_map(|ticket| Some((ticket, &self.waiters.get(&ticket)?.waker)))
+    }
+
+    /// Returns when a turn must come at the latest.
+    #[inline]
+    pub fn due_at(&self, engine: &Engine) -> Option<Instant> {
+        if self.waiters.is_empty() {
+            return None;
+        }
+        let at = self.look_at.map(RealTime::as_clock).into_iter().chain(self.start.due_at()).min()?;
+        Some(engine.core_ref().clock.instant(at))
+    }
+}
+
+impl Group {
+    fn owner(&self, key: u64) -> Option<ConnectionId> {
+        self.hashes.iter().max_by_key(|(hash, _)| selection::score(key, *hash)).map(|(_, id)| *id)
+    }
+
+    fn note_awaited(&mut self, calls: Option<CallsSoFar>) {
+        let new = calls.filter(|calls| !self.awaited.contains(calls));
+        self.awaited.extend(new);
+    }
+}

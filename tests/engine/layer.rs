@@ -1,0 +1,160 @@
+//! The queue of waiting calls that tokio and Python share, against real pools in virtual time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wakeful::internal::{Goal, Rules, Ticket, WaitQueue};
+use wakeful::{Client, Event, OwnedEvent, ReplyToken, Server, Target, Weight, host_fn};
+use wakeful_testkit::{Dice, Node, any, channel, rid, s, settle, transport, until};
+
+/// A caller whose requests are numbered, and have a key or go to any worker.
+struct Caller {
+    node: Node,
+    queue: WaitQueue<u8>,
+    waiting: BTreeMap<u8, (Option<u8>, Option<Ticket>)>,
+    woken: BTreeSet<u8>,
+}
+
+impl Caller {
+    fn attempt(&mut self, number: u8) {
+        let Some((key, mut ticket)) = self.waiting.remove(&number) else { return };
+        let (name, bytes, engine) = (channel(), [key.unwrap_or(u8::MAX), number], &mut self.node.engine);
+        let (to, parts) = (
+            if key.is_some() { Target::Keyed(&name, &bytes[..1]) } else { Target::Channel(&name) },
+            [&bytes[..]],
+        );
+        let goal = Goal::Call { to, parts: &parts, is_request: true, timeout: None };
+        let waits = self.queue.holds_back(engine, goal, &mut ticket, &number).is_some()
+            || engine
+                .request(to, &parts, s(3_600))
+                .inspect_err(|it| self.queue.refuse(engine, goal, &mut ticket, &number, *it))
+                .is_err();
+        if waits {
+            self.waiting.insert(number, (key, ticket));
+        } else if let Some(ticket) = ticket {
+            self.queue.leave(engine, ticket, true);
+        }
+        self.woken.extend(self.queue.take_woken().map(|(_, number)| *number));
+        assert_eq!(engine.snapshot().calls_waiting, self.waiting.len());
+    }
+
+    fn turn(&mut self) {
+        for _ in 0..3 {
+            let report = self
+                .node
+                .engine
+                .turn_at(self.node.now, &mut host_fn(|event: Event<'_>, _| self.queue.note(&event)));
+            self.queue.follow(&mut self.node.engine, report.records > 0);
+        }
+        self.woken.extend(self.queue.take_woken().map(|(_, number)| *number));
+    }
+
+    /// Lets one of the woken calls try, in any order.
+    fn run_one(&mut self, dice: &mut Dice) -> Option<()> {
+        let number = *self.woken.iter().nth(dice.roll(self.woken.len().max(1) as u64) as usize)?;
+        self.woken.remove(&number);
+        self.attempt(number);
+        Some(())
+    }
+}
+
+struct Scene {
+    caller: Caller,
+    workers: Vec<Node>,
+    jobs: Vec<(usize, ReplyToken)>,
+    /// The last request of each key that a worker has got.
+    last: BTreeMap<u8, u8>,
+    handled: usize,
+}
+
+impl Scene {
+    fn new(workers: usize, limit: u32, keeps_key_order: bool) -> Self {
+        let new = || Node::of(transport::direct().build().unwrap());
+        let (mut node, mut workers) = (new(), (0..workers).map(|_| new()).collect::<Vec<_>>());
+        let client = Client::new(channel(), rid("c")).requests_per_member_max(limit);
+        let client = if keeps_key_order { client.keep_key_order() } else { client };
+        let serve =
+            |(at, it): (usize, &mut Node)| it.serve(Server::new(channel(), rid(&format!("w{at}")), any()));
+        node.engine.connect(workers.iter_mut().enumerate().map(serve).fold(client, Client::server)).unwrap();
+        let mut all: Vec<_> = std::iter::once(&mut node).chain(&mut workers).collect();
+        until(&mut all, "all are ready", |all| all[0].ready_peers() == all.len() - 1);
+        let queue = WaitQueue::new(Rules { look_interval: Duration::from_secs(3_600), lets_pass: false });
+        let caller = Caller { node, queue, waiting: BTreeMap::new(), woken: BTreeSet::new() };
+        Self { caller, workers, jobs: Vec::new(), last: BTreeMap::new(), handled: 0 }
+    }
+
+    /// Lets all records arrive, and checks the order of each key.
+    fn exchange(&mut self) {
+        self.caller.node.flush();
+        settle(&mut self.workers.iter_mut().collect::<Vec<_>>());
+        let mut arrived = Vec::new();
+        for (at, worker) in self.workers.iter_mut().enumerate() {
+            for event in worker.events() {
+                let OwnedEvent::Request { parts, token, .. } = event else { continue };
+                arrived.push((parts[0][0], parts[0][1]));
+                self.jobs.push((at, token));
+            }
+        }
+        self.handled += arrived.len();
+        for (key, number) in arrived.into_iter().filter(|(key, _)| *key != u8::MAX) {
+            assert!(self.last.insert(key, number) < Some(number), "request {number} of key {key} is late");
+        }
+        wakeful_testkit::arrive();
+        self.caller.turn();
+    }
+
+    fn finish(&mut self, job: usize) {
+        let (at, token) = self.jobs.swap_remove(job);
+        self.workers[at].engine.reply(token, &[]).unwrap();
+    }
+}
+
+#[test]
+fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
+    for seed in 0..40 {
+        let dice = &mut Dice(seed);
+        let (workers, limit) = (1 + dice.roll(4) as usize, 1 + dice.roll(3) as u32);
+        let (mut scene, mut made, mut weights) =
+            (Scene::new(workers, limit, seed % 2 == 0), 0, vec![100; workers]);
+        for _ in 0..250 {
+            match dice.roll(12) {
+                0..4 => {
+                    scene.caller.waiting.insert(made, ((dice.roll(3) > 0).then(|| dice.roll(5) as u8), None));
+                    scene.caller.attempt(made);
+                    made += 1;
+                }
+                4..7 => _ = scene.caller.run_one(dice),
+                7..10 if !scene.jobs.is_empty() => scene.finish(dice.roll(scene.jobs.len() as u64) as usize),
+                10 if dice.roll(4) == 0 => {
+                    let at = dice.roll(workers as u64) as usize;
+                    weights[at] = 100 - weights[at];
+                    scene.workers[at].engine.set_weight(&channel(), Weight::new(weights[at]).unwrap());
+                }
+                _ => {}
+            }
+            scene.exchange();
+            if scene.caller.woken.is_empty() && scene.caller.waiting.values().any(|(key, _)| key.is_none()) {
+                let load = |at| scene.jobs.iter().filter(|job| job.0 == at).count();
+                assert!(
+                    (0..workers).all(|at| weights[at] == 0 || load(at) == limit as usize),
+                    "seed {seed}: a place is idle"
+                );
+            }
+        }
+        scene
+            .workers
+            .iter_mut()
+            .for_each(|it| _ = it.engine.set_weight(&channel(), Weight::new(100).unwrap()));
+        for _ in 0..3 * usize::from(made) {
+            (0..scene.jobs.len()).for_each(|_| scene.finish(0));
+            scene.exchange();
+            while scene.caller.run_one(dice).is_some() {}
+        }
+        scene.exchange();
+        assert_eq!(
+            (scene.handled, scene.caller.queue.is_clear(&scene.caller.node.engine)),
+            (made.into(), true),
+            "seed {seed}"
+        );
+    }
+}
