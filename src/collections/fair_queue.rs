@@ -184,7 +184,9 @@ mod tests {
     #[test]
     fn a_parked_flow_gets_no_turn_and_keeps_its_order() {
         let mut queue = FairQueue::default();
-        [1, 11, 2].into_iter().for_each(|item| queue.push(Flow(item / 10), item));
+        for item in [1, 11, 2] {
+            queue.push(Flow(item / 10), item);
+        }
         queue.park_while(|item| *item < 10);
         queue.push(Flow(0), 3);
         assert_eq!((queue.len(), queue.available(), queue.pop(), queue.pop()), (4, 1, Some(11), None));

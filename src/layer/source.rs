@@ -1,5 +1,6 @@
 //! A *source* brings records, and can be paused by itself: a connection to a peer or a publisher, or a session.
 
+use crate::fanout::Feed;
 use crate::host::Outbox;
 use crate::name::TopologyName;
 use crate::protocol::session::input;
@@ -31,7 +32,7 @@ impl Source {
     /// Returns the same, but only if the publisher has sent its latest record with `try_publish`, and so waits for its subscribers.
     #[inline]
     pub fn of_awaited(outbox: &Outbox<'_>) -> Option<Self> {
-        let waits = |it: &&Connection| it.feed_is(|feed| feed.is_awaited());
+        let waits = |it: &&Connection| it.feed_is(Feed::is_awaited);
         publisher(&outbox.core).filter(waits).map(|it| Self::Connection(it.id))
     }
 

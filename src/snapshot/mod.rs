@@ -365,6 +365,7 @@ pub struct RegistryStatus {
 /// The state of one connection. A connection between mesh nodes has two lanes, and its counters cover both.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct ConnectionStatus {
     /// The peer at the other end.
     pub peer: Arc<Peer>,

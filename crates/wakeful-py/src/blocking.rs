@@ -233,7 +233,7 @@ impl Engine {
             match (tried??, wait.ticket) {
                 (Ok(sent), _) => return Ok(sent),
                 (Err(left), ticket) => {
-                    ticket.map_or(Ok(()), |ticket| self.0.step(py, left, Want::Turn(ticket)))?
+                    ticket.map_or(Ok(()), |ticket| self.0.step(py, left, Want::Turn(ticket)))?;
                 }
             }
         }

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -70,9 +71,16 @@ def test_a_frozen_caller_gets_no_further_request_taken_once_its_reply_is_kept(ma
 
 
 def test_the_first_messages_are_spread_over_all_servers(make: Make) -> None:
-    servers, client = [make(thread=True) for _ in range(3)], make()
-    client.connect("orders", [server.serve("orders", ANY) for server in servers])
-    for _ in range(600):
+    for _ in range(50):
+        servers, client = [make(thread=True) for _ in range(3)], make()
+        endpoints = [server.serve("orders", ANY) for server in servers]
+        began = time.monotonic()
+        client.connect("orders", endpoints)
+        client.send("orders", b".")
+        # The first call waits for only 100 ms, which a stall of the machine can use up.
+        if time.monotonic() - began < 0.1:
+            break
+    for _ in range(599):
         client.send("orders", b".")
     client.flush()
     for server in servers:

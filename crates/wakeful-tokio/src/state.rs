@@ -58,6 +58,7 @@ struct News {
     has_drained: bool,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Dispatcher {
     pub(crate) requests: Queues<Request>,
     pub(crate) messages: Queues<Message>,

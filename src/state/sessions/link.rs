@@ -49,6 +49,7 @@ pub(crate) enum Stage {
 
 /// An open session.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Open {
     pub(crate) opened_at: ClockTime,
     /// The stream's read position when the session opened.

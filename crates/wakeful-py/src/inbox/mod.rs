@@ -329,10 +329,10 @@ impl Inbox {
         self.popped += 1;
         match &mut item {
             Item::Dropped { published, other } => {
-                (*published, *other) = self.dropped.take().unwrap_or_default()
+                (*published, *other) = self.dropped.take().unwrap_or_default();
             }
             Item::Gap(publisher, topic, missed) => {
-                *missed = self.gaps.remove(&self.key(publisher, topic)).unwrap_or_default()
+                *missed = self.gaps.remove(&self.key(publisher, topic)).unwrap_or_default();
             }
             _ => {}
         }
@@ -451,7 +451,7 @@ impl Inbox {
         match event {
             Event::Writable { .. } if !self.wants_writable => return,
             Event::Disconnected { peer, .. } => {
-                self.review_pauses(Some(Source::Connection(peer.connection())), outbox)
+                self.review_pauses(Some(Source::Connection(peer.connection())), outbox);
             }
             Event::Session(SessionEvent::Closed { session, .. }) => drop(self.sessions.remove(&session.id())),
             Event::Lost { peer, .. } => {

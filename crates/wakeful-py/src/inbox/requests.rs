@@ -151,7 +151,9 @@ impl Inbox {
             chosen.push(token);
             None
         });
-        chosen.into_iter().for_each(|token| self.decline(engine, token, w::DeclineReason::ShuttingDown));
+        for token in chosen {
+            self.decline(engine, token, w::DeclineReason::ShuttingDown);
+        }
     }
 }
 

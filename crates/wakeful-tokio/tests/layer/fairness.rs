@@ -4,11 +4,12 @@ use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use wakeful::OwnedEvent::Session;
 use wakeful::OwnedSessionEvent::{Message, Opened};
+use wakeful::internal::{TestClock, with_test_clock};
 use wakeful::{
     ChannelName, Client, Endpoint, Packet, Publisher, SendError, Server, SessionDialler, SessionListener,
     Subscriber, Target, Transport,
@@ -162,13 +163,8 @@ async fn a_session_that_floods_the_events_is_slowed_and_loses_nothing() {
 }
 
 /// Returns a caller and its servers, which are not ready yet.
-fn servers(
-    transport: Transport,
-    count: usize,
-    client: impl FnOnce(Client) -> Client,
-) -> (Handle, Vec<Handle>) {
-    let (caller, all, work) =
-        (roomy(transport), (0..count).map(|_| roomy(transport)).collect::<Vec<_>>(), channel("work"));
+fn servers(caller: &Handle, count: usize, client: impl FnOnce(Client) -> Client) -> Vec<Handle> {
+    let (all, work) = ((0..count).map(|_| roomy(Transport::Direct)).collect::<Vec<_>>(), channel("work"));
     let bind = |(number, it): (usize, &Handle)| {
         let server = Server::new(work.clone(), rid(&format!("w{number}")), any_port());
         Endpoint::try_from(&it.with(|engine| engine.serve(server)).unwrap()).unwrap()
@@ -176,16 +172,31 @@ fn servers(
     let client =
         all.iter().enumerate().map(bind).fold(client(Client::new(work.clone(), rid("c"))), Client::server);
     caller.with(|engine| engine.connect(client)).unwrap();
-    (caller, all)
+    all
 }
 
 fn queued<T>(streams: &[Incoming<T>]) -> Vec<usize> {
     streams.iter().map(Incoming::queued).collect()
 }
 
+/// A clock on which the wait for the dials outlasts any stall of the machine.
+#[derive(Debug)]
+struct Slow(Instant);
+
+impl TestClock for Slow {
+    fn now(&self) -> Instant {
+        self.0 + self.0.elapsed() / 100
+    }
+
+    fn before_sleep(&self, _: Duration) {}
+}
+
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "this starts a clock")]
 async fn the_first_messages_wait_for_the_dials_that_are_under_way() {
-    let (caller, all) = servers(Transport::Direct, 3, |client| client);
+    let engine = with_test_clock(builder(Transport::Direct), Box::leak(Box::new(Slow(Instant::now()))));
+    let caller = wakeful_tokio::spawn(engine.build().unwrap()).unwrap();
+    let all = servers(&caller, 3, |client| client);
     let (work, held) = (channel("work"), &all[2]);
     let streams: Vec<_> = all.iter().map(|it| it.messages(&work)).collect();
     held.with(wakeful::Engine::prepare).unwrap();
@@ -206,7 +217,8 @@ async fn the_first_messages_wait_for_the_dials_that_are_under_way() {
 async fn a_dial_that_never_ends_holds_up_no_call_for_long() {
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let at = format!("tcp://{}", mute.local_addr().unwrap()).parse().unwrap();
-    let (caller, all) = servers(Transport::Direct, 1, |client| client.server(at));
+    let caller = roomy(Transport::Direct);
+    let all = servers(&caller, 1, |client| client.server(at));
     tokio::spawn(echo(all[0].requests(&channel("work"))));
     caller.request(&channel("work"), &[b"?"], LONG).await.unwrap();
     assert_eq!(caller.with(|engine| engine.snapshot().counters.failed_handshakes), 0);
@@ -214,7 +226,8 @@ async fn a_dial_that_never_ends_holds_up_no_call_for_long() {
 
 #[tokio::test]
 async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
-    let (caller, all) = servers(Transport::Direct, 1, |client| client.requests_per_member_max(20));
+    let caller = roomy(Transport::Direct);
+    let all = servers(&caller, 1, |client| client.requests_per_member_max(20));
     let (work, mut calls, mut taken) = (channel("work"), JoinSet::new(), Vec::new());
     let mut requests = all[0].requests(&work);
     (0..77).for_each(|_| ask(&mut calls, &caller, &work, b"job"));
@@ -224,7 +237,9 @@ async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
             && caller.with(|it| it.metrics()).to_string().contains("\nwakeful_calls_waiting 57\n")
     );
     requests.recv_many(&mut taken, 20).await;
-    taken.into_iter().for_each(|request| request.responder.reply(&[]).unwrap());
+    for request in taken {
+        request.responder.reply(&[]).unwrap();
+    }
     let mut passes = 0;
     while caller.with(|engine| engine.snapshot().calls_waiting) > 37 {
         passes += usize::from(waiting(&caller) < 57);
@@ -238,7 +253,8 @@ async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
 #[test]
 fn the_jobs_of_an_idle_owner_pass_the_backlogs_of_the_others() {
     everywhere(async |transport| {
-        let (caller, all) = servers(transport, 4, |client| client.requests_per_member_max(1));
+        let caller = roomy(transport);
+        let all = servers(&caller, 4, |client| client.requests_per_member_max(1));
         let (work, mut calls) = (channel("work"), JoinSet::new());
         let mut streams: Vec<_> = all.iter().map(|it| it.requests(&work)).collect();
         until(|| caller.with(|engine| engine.snapshot().topologies[0].ready) == 4).await;

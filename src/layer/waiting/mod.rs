@@ -13,8 +13,9 @@
 //! A woken call may never try, as a future in a `select!` whose other arm is busy. After three looks it is dropped from its line, and joins
 //! again with its old ticket if it ever tries.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
+mod grants;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::time::{Duration, Instant};
 
@@ -28,13 +29,10 @@ use crate::engine::Engine;
 use crate::error::{NoRoute, SendError};
 use crate::host::{Event, SessionEvent};
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::connection::sending::CallsSoFar;
-use crate::state::ids::TopologyIx;
 use crate::state::peer::ConnectionId;
 use crate::state::topology::{handover, selection};
-
-/// A woken call must try within so many looks. Time alone would not do: after a thread was blocked, each task must get to run first.
-const LOOKS_MAX: u8 = 3;
 
 /// How the callers of a layer behave.
 #[derive(Debug, Clone, Copy)]
@@ -264,7 +262,7 @@ impl<W: Clone> WaitQueue<W> {
             Filing::Fixed(route) => (route.clone(), None),
             Filing::Keyed(class, key) => {
                 // Between turns, a member can only leave. That moves no key of the others.
-                let takes_work = |id| core.table.find(id).is_some_and(|it| it.takes_work());
+                let takes_work = |id| core.table.find(id).is_some_and(Connection::takes_work);
                 let group = self.groups.get(&class.id).filter(|it| it.awaited.is_empty());
                 let owner = group.and_then(|it| it.owner(*key)).filter(|id| takes_work(*id)).or_else(|| {
                     self.follow_owners(core, class.id);
@@ -366,7 +364,7 @@ impl<W: Clone> WaitQueue<W> {
         match event {
             _ if self.blocked.is_empty() => {}
             Event::Completed { .. } | Event::Session(SessionEvent::Completed { .. }) => {
-                self.unblock(Obstacle::RequestsMax)
+                self.unblock(Obstacle::RequestsMax);
             }
             Event::Writable { peer, .. } => {
                 peer.inspect(|peer| self.unblock(Obstacle::Room(Source::Connection(peer.connection()))));
@@ -470,105 +468,6 @@ impl<W: Clone> WaitQueue<W> {
             self.blocked.remove(&(obstacle, id));
         }
         self.ready.insert(id);
-    }
-
-    // ---- Grants ----
-
-    /// Gives the grants that are due, and tells the engine how many calls wait.
-    fn settle(&mut self, engine: &mut Engine) {
-        engine.set_calls_waiting(self.calls);
-        let core = engine.core_ref();
-        if !self.ready.is_empty() {
-            self.grant_in_order(core);
-        }
-        if self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
-            self.look_at = Some(core.clock.now().plus(self.rules.look_interval));
-        }
-    }
-
-    fn grant_in_order(&mut self, core: &Core) {
-        let ready = std::mem::take(&mut self.ready);
-        let mut oldest: BinaryHeap<_> = ready.into_iter().filter_map(|id| self.next_of(id)).collect();
-        // The pools in which an older request waits for any place.
-        let mut exhausted = SmallVec::<Option<TopologyIx>, 4>::new();
-        // The free places of the last such line.
-        let mut known = None;
-        while let Some(Reverse((ticket, id))) = oldest.pop() {
-            if self.next_of(id) != Some(Reverse((ticket, id))) {
-                continue;
-            }
-            let need = self.lines[&id].route.need();
-            let younger = need.pool.iter().flat_map(|_| self.grants.range(ticket..));
-            let younger = younger.filter(|(_, other)| need.competes_with(**other)).map(|(ticket, _)| *ticket);
-            for ticket in younger.collect::<SmallVec<_, 8>>() {
-                oldest.extend(self.take_grant_back(ticket));
-            }
-            let has_place = if need.pool.is_none() {
-                true
-            } else if let Some(members) = &self.lines[&id].route.any_of {
-                let free = known
-                    .filter(|(line, _)| *line == id)
-                    .map_or_else(|| members.free_places(core), |it| it.1);
-                known = Some((id, free));
-                // One request tries even without a known place, to learn what the obstacle is.
-                let has_place = self.grants.values().filter(|it| it.pool == need.pool).count() < free.max(1);
-                exhausted.extend((!has_place).then_some(need.pool));
-                has_place
-            } else {
-                !exhausted.contains(&need.pool)
-                    && !self.grants.values().any(|other| need.competes_with(*other))
-            };
-            let Some(line) = self.lines.get_mut(&id).filter(|_| has_place) else {
-                self.ready.extend((self.lines[&id].granted == 0).then_some(id));
-                continue;
-            };
-            line.waiting.remove(&ticket);
-            line.granted += 1;
-            self.grants.insert(ticket, need);
-            oldest.extend(self.next_of(id));
-            self.wake(ticket);
-        }
-    }
-
-    /// Returns the waiter of a line that may be next to get a grant.
-    fn next_of(&self, id: LineId) -> Option<Reverse<(Ticket, LineId)>> {
-        let line = self
-            .lines
-            .get(&id)
-            .filter(|it| it.obstacle.is_none() && (it.granted == 0 || it.route.any_of.is_some()))?;
-        line.waiting.first().map(|ticket| Reverse((*ticket, id)))
-    }
-
-    fn take_grant_back(&mut self, ticket: Ticket) -> Option<Reverse<(Ticket, LineId)>> {
-        self.grants.remove(&ticket);
-        let id = self.waiters.get(&ticket)?.line;
-        let line = self.lines.get_mut(&id)?;
-        line.granted -= 1;
-        line.waiting.insert(ticket);
-        self.next_of(id)
-    }
-
-    fn wake(&mut self, ticket: Ticket) {
-        if !self.woken.contains_key(&ticket) {
-            self.woken.insert(ticket, 0);
-            self.to_wake.push(ticket);
-        }
-    }
-
-    fn wake_line(&mut self, id: LineId) {
-        let waiting = self.lines.get(&id).into_iter().flat_map(|line| &line.waiting);
-        waiting.copied().collect::<Vec<_>>().into_iter().for_each(|ticket| self.wake(ticket));
-    }
-
-    /// Drops the woken calls that do not try. All behind them are woken, so that further such calls are dropped together.
-    fn look(&mut self) {
-        self.woken.values_mut().for_each(|looks| *looks += 1);
-        let forgotten = self.woken.iter().filter(|(_, looks)| **looks >= LOOKS_MAX);
-        let forgotten: Vec<_> =
-            forgotten.filter_map(|(ticket, _)| Some((*ticket, self.waiters.get(ticket)?.line))).collect();
-        forgotten.iter().for_each(|(ticket, _)| _ = self.remove(*ticket));
-        let lines: BTreeSet<_> = forgotten.into_iter().map(|(_, line)| line).collect();
-        lines.into_iter().for_each(|line| self.wake_line(line));
     }
 
     // ---- What the layer must do ----
