@@ -1,6 +1,5 @@
 """The bounds of the inbox: who is slowed, what is counted, and that nothing else is lost."""
 
-import pytest
 from kit import ANY, Make, count, eventually, pair, running, until
 
 import wakeful as w

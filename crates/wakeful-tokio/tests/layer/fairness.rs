@@ -196,19 +196,21 @@ impl TestClock for Slow {
 async fn the_first_messages_wait_for_the_dials_that_are_under_way() {
     let engine = with_test_clock(builder(Transport::Direct), Box::leak(Box::new(Slow(Instant::now()))));
     let caller = wakeful_tokio::spawn(engine.build().unwrap()).unwrap();
-    let all = servers(&caller, 3, |client| client);
-    let (work, held) = (channel("work"), &all[2]);
-    let streams: Vec<_> = all.iter().map(|it| it.messages(&work)).collect();
-    held.with(wakeful::Engine::prepare).unwrap();
+    let (mut late, work) = (builder(Transport::Direct).build().unwrap(), channel("work"));
+    let at = late.serve(Server::new(work.clone(), rid("late"), any_port())).unwrap();
+    let all = servers(&caller, 2, |client| client.server(Endpoint::try_from(&at).unwrap()));
+    let mut streams: Vec<_> = all.iter().map(|it| it.messages(&work)).collect();
     let send = async {
         for _ in 0..600 {
             caller.send(&work, &[b"."]).await.unwrap();
         }
     };
-    tokio::join!(send, async {
+    let ((), late) = tokio::join!(send, async {
         ready(&caller).await;
-        held.with(wakeful::Engine::resume).unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        wakeful_tokio::spawn(late).unwrap()
     });
+    streams.push(late.messages(&work));
     until(|| queued(&streams).iter().sum::<usize>() == 600).await;
     assert_eq!(queued(&streams), [200; 3]);
 }
