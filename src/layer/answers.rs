@@ -1,7 +1,8 @@
 //! Sends answers, and keeps those that meet a full send queue, so that an answer never makes the program wait.
 //!
 //! While it [holds](Answers::holds) one for a caller, the layer must hand out no further request of that caller. That is the bound: only the
-//! requests that the program has already taken can add answers.
+//! requests that the program has already taken can add answers. A caller that cannot be paused alone is never held, because its waiting
+//! requests would stop all others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -68,14 +69,21 @@ impl Kept {
     }
 }
 
-/// The answers that wait for room, for each caller in their order.
+/// The answers that wait for room at one caller, in their order.
 #[derive(Default)]
-pub struct Answers(BTreeMap<Source, VecDeque<(ReplyToken, Kept)>>);
+struct Backlog {
+    answers: VecDeque<(ReplyToken, Kept)>,
+    holds_requests: bool,
+}
+
+/// The answers that wait for room.
+#[derive(Default)]
+pub struct Answers(BTreeMap<Source, Backlog>);
 
 impl Answers {
     /// Returns how many answers wait.
     pub fn len(&self) -> usize {
-        self.0.values().map(VecDeque::len).sum()
+        self.0.values().map(|it| it.answers.len()).sum()
     }
 
     /// Returns whether none waits.
@@ -84,10 +92,10 @@ impl Answers {
         self.0.is_empty()
     }
 
-    /// Returns whether an answer to this caller waits.
+    /// Returns whether the requests of this caller must wait for its answers to leave.
     #[inline]
     pub fn holds(&self, caller: Source) -> bool {
-        !self.is_empty() && self.0.contains_key(&caller)
+        !self.is_empty() && self.0.get(&caller).is_some_and(|it| it.holds_requests)
     }
 
     /// Sends an answer, now or later.
@@ -107,7 +115,9 @@ impl Answers {
         let Some(caller) = caller.filter(|_| refused.error == SendError::WouldBlock) else {
             return Err(refused);
         };
-        self.0.entry(caller).or_default().push_back((refused.token, answer.keep()));
+        let backlog = self.0.entry(caller).or_default();
+        backlog.holds_requests = caller.set_held(&mut outbox.core, true);
+        backlog.answers.push_back((refused.token, answer.keep()));
         Ok(())
     }
 
@@ -130,17 +140,20 @@ impl Answers {
             }
             _ => return false,
         };
-        let Some(mut kept) = self.0.remove(&caller) else { return false };
-        while let Some((token, answer)) = kept.pop_front() {
+        while let Some((token, answer)) = self.0.get_mut(&caller).and_then(|it| it.answers.pop_front()) {
             match answer.offer(outbox, token) {
                 Ok(()) => {}
                 Err(ReplyError { error: SendError::WouldBlock, token }) => {
-                    kept.push_front((token, answer));
-                    self.0.entry(caller).or_default().append(&mut kept);
+                    self.0.entry(caller).or_default().answers.push_front((token, answer));
+                    return false;
                 }
                 Err(refused) => self.decline(outbox, refused.token, DeclineReason::InternalFailure),
             }
         }
-        !self.holds(caller)
+        let was_held = self.0.remove(&caller).is_some_and(|it| it.holds_requests);
+        if was_held {
+            caller.set_held(&mut outbox.core, false);
+        }
+        was_held
     }
 }

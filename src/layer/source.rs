@@ -1,5 +1,6 @@
 //! A *source* brings records, and can be paused by itself: a connection to a peer or a publisher, or a session.
 
+use crate::clock::ClockTime;
 use crate::fanout::Feed;
 use crate::host::Outbox;
 use crate::name::TopologyName;
@@ -96,6 +97,17 @@ impl Source {
     /// Returns whether it may get a further request, if it is a member of a pool.
     pub(super) fn has_place(self, core: &Core) -> Option<bool> {
         self.connection(core).filter(|it| it.calls.places.is_some()).map(|it| it.has_place(&core.requests))
+    }
+
+    /// Tells the engine whether its requests wait for room for an answer. Returns whether they may, which needs a pause of its own.
+    pub(super) fn set_held(self, core: &mut Core, is_held: bool) -> bool {
+        let Self::Connection(id) = self else { return true };
+        let until = if is_held { ClockTime::END } else { core.clock_now() };
+        let may_wait = !is_held || pressure::pauses_alone(core, id);
+        if let Some(connection) = core.table.find_mut(id).filter(|_| may_wait) {
+            connection.calls.deadlines.held_until = Some(until);
+        }
+        may_wait
     }
 
     pub(super) fn set_paused(self, core: &mut Core, is_paused: bool) {

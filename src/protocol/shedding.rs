@@ -32,13 +32,17 @@ pub(super) fn judge(
     let status = connection.calls.deadlines.status(asked, now);
     let wait = wait_of(topology, connection, asked, now);
     // This comes first, because an expired request can be evidence of overload.
-    let is_shed = wait.is_some_and(|wait| topology.overload.sheds(wait, now));
+    let (overload, was_held) = (&mut topology.overload, was_held(connection, asked));
+    let is_shed =
+        wait.is_some_and(|it| if was_held { overload.would_shed(it, now) } else { overload.sheds(it, now) });
     if topology.policy.declines_expired() && (status.is_expired() || connection.has_ended()) {
         counters.requests_expired += 1;
         Err(DeclineReason::DeadlineExceeded)
     } else if is_shed || request_wait_max.is_some_and(|wait_max| status.status().waited > wait_max) {
         counters.requests_shed += 1;
-        hints::note_shed(topology);
+        if !was_held {
+            hints::note_shed(topology);
+        }
         Err(DeclineReason::CapacityExceeded)
     } else {
         Ok(wait.is_some_and(Wait::is_long))
@@ -53,6 +57,11 @@ fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: Clo
     Some(if connection.has_ended() { left(wait) } else { wait })
 }
 
+/// Returns whether a request has waited for its caller to make room for an answer.
+fn was_held(connection: &Connection, asked: &Asked) -> bool {
+    connection.calls.deadlines.held_until.is_some_and(|until| asked.arrived <= until)
+}
+
 /// Returns a wait whose caller has left.
 fn left(wait: Wait) -> Wait {
     Wait { caller: if wait.caller == Caller::Waits { Caller::Cancelled } else { wait.caller }, ..wait }
@@ -63,7 +72,7 @@ fn left(wait: Wait) -> Wait {
 #[cold]
 pub(super) fn note_end(core: &mut Core, index: ConnectionIx, asked: &Asked, is_leaving: bool) {
     let now = core.clock_now();
-    let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(connection) = core.table.get_mut(index).filter(|it| !was_held(it, asked)) else { return };
     let topology = core.topologies.get_mut(connection.topology);
     let Some(wait) = wait_of(topology, connection, asked, now) else { return };
     let wait = if is_leaving { left(wait) } else { wait };

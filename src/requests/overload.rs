@@ -16,6 +16,8 @@
 //! A caller can also be less patient than its time-out says, and cancel or leave. But callers do that for many reasons, so it is evidence
 //! only in a [`Backlog`] that outlasts any healthy burst, and in which they give up over a quarter of the requests.
 //!
+//! A request that has waited for its own caller to make room for an answer is declined like any other, but is never evidence.
+//!
 //! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
 //! patient one declined.
 
@@ -122,11 +124,20 @@ impl Overload {
         if !wait.was_long {
             self.note_end(wait.caller, wait.timeout, now);
         }
-        let is_shed = self.is_shedding(now) && is_about_at_most(wait.timeout, self.timeout);
+        let is_shed = self.concerns(wait, now);
         if is_shed {
             self.prolong(wait.timeout, now);
         }
         is_shed
+    }
+
+    /// Returns whether to decline a request whose wait says nothing about the load.
+    pub(crate) fn would_shed(&self, wait: Wait, now: ClockTime) -> bool {
+        wait.waited > three_quarters(wait.timeout) || wait.is_long() && self.concerns(wait, now)
+    }
+
+    fn concerns(&self, wait: Wait, now: ClockTime) -> bool {
+        self.is_shedding(now) && is_about_at_most(wait.timeout, self.timeout)
     }
 
     /// Notes whether the caller of a request with a long wait has waited for its end.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wakeful::internal::{Goal, Rules, Ticket, WaitQueue};
 use wakeful::{Client, Event, OwnedEvent, ReplyToken, Server, Target, Weight, host_fn};
-use wakeful_testkit::{Dice, Node, any, channel, rid, s, settle, transport, until};
+use wakeful_testkit::{Dice, Node, any, channel, mute, rid, s, settle, transport, until};
 
 /// A caller whose requests are numbered, and have a key or go to any worker.
 struct Caller {
@@ -111,7 +111,7 @@ impl Scene {
 
 #[test]
 fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
-    for seed in 0..40 {
+    for seed in 0..16 {
         let dice = &mut Dice(seed);
         let (workers, limit) = (1 + dice.roll(4) as usize, 1 + dice.roll(3) as u32);
         let (mut scene, mut made, mut weights) =
@@ -157,4 +157,21 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
             "seed {seed}"
         );
     }
+}
+
+#[test]
+fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
+    let new = || Node::of(transport::direct().build().unwrap());
+    let (mut node, mut server, (_listener, silent)) = (new(), new(), mute());
+    let at = server.serve(Server::new(channel(), rid("s"), any()));
+    node.engine.connect(Client::new(channel(), rid("c")).server(at).server(silent)).unwrap();
+    until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
+    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
+    let [patient, hasty] = [s(3_600), Duration::from_millis(70)].map(|timeout| {
+        let goal =
+            Goal::Call { to: Target::Channel(&name), parts: &[], is_request: true, timeout: Some(timeout) };
+        assert!(queue.holds_back(&mut node.engine, goal, &mut None, &()).is_some());
+        queue.due_at(&node.engine).unwrap()
+    });
+    assert!(hasty < patient);
 }

@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// A close without a time-out gives up a backlog that has not moved for so long.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for published records. A slow subscriber reads in large steps, and gives no sign of life between them: its
+/// The same for published records and a dialler's packets. A slow reader reads in large steps, and gives no sign of life between them: its
 /// kernel and its inbox take in more only when much has left. So it gets as long as any silent peer.
 const FEED_TIMEOUT: Duration = Duration::from_secs(15);
 /// It looks at the backlog, at signals and at the other engines of the process so often.
@@ -45,7 +45,7 @@ impl Linger {
         let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
         // Without a time-out, what the kernel can deliver by itself gets only the shorter wait of the drop that follows.
-        let undelivered = (may_wait && backlog.has_subscribers)
+        let undelivered = (may_wait && backlog.has_readers)
             .then(|| internal::backlog(&state.engine))
             .filter(|left| self.timeout.is_some() || left.published > 0 || left.bytes > left.bytes_to_libzmq)
             .unwrap_or_default();

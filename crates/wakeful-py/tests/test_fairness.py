@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import socket
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -12,7 +13,7 @@ from kit import ANY, PATIENCE, Make, count, eventually, running, until
 import wakeful as w
 
 
-def events(engine: w.Engine):
+def events(engine: w.Engine) -> Iterator[w.Message | w.Request]:
     return (event for event in engine if isinstance(event, w.Message | w.Request))
 
 
@@ -42,7 +43,8 @@ def test_a_publisher_that_waits_loses_nothing_to_a_reader_that_has_set_nothing(m
         for sent in range(10_000):
             publisher.publish_wait("ticks", "t", b"%d" % sent, part, timeout=0.5)
     assert sent > 64
-    assert [event.parts[0] for event in itertools.islice(reader, sent)] == [b"%d" % at for at in range(sent)]
+    records = [event for event in itertools.islice(reader, sent) if isinstance(event, w.Published)]
+    assert [record.parts[0] for record in records] == [b"%d" % at for at in range(sent)]
 
 
 def test_a_reader_that_takes_nothing_for_15_s_holds_up_such_a_publisher_no_longer(make: Make) -> None:
@@ -83,8 +85,7 @@ def test_the_first_messages_are_spread_over_all_servers(make: Make) -> None:
     for _ in range(599):
         client.send("orders", b".")
     client.flush()
-    for server in servers:
-        eventually(lambda server=server: count(server, "wakeful_received_records_total") >= 200)
+    eventually(lambda: all(count(server, "wakeful_received_records_total") >= 200 for server in servers))
 
 
 def test_a_dial_that_never_ends_holds_up_no_call_for_long(make: Make) -> None:

@@ -1,5 +1,6 @@
 """A script ends beside a receiver that is slow or frozen."""
 
+import itertools
 import textwrap
 import time
 from collections.abc import Callable
@@ -153,3 +154,21 @@ def test_a_close_gives_up_a_frozen_subscriber_although_beacons_go_on(make: Make)
         for process in publishers:
             status, log = ending(process)
             assert status == 0 and "the engine has closed, and published records were dropped" in log
+
+
+def test_the_last_packets_of_a_dialler_reach_a_listener_that_reads_late(make: Make) -> None:
+    listener = make(thread=True, inbox_records_max=16)
+    endpoint = listener.listen_sessions("game", ANY)
+    body = f"""
+        engine.dial_session("game", "{endpoint}")
+        session = next(event for event in engine if isinstance(event, w.SessionOpened)).session
+        for _ in range(1000):
+            engine.send(session, w.Packet("move", bytes(1000)))
+        print("sent", flush=True)
+    """
+    with program(script("with", body)) as dialler:
+        assert line(dialler) == "sent"
+        # A drop alone gives up on a reader that shows no progress for this long.
+        time.sleep(3)
+        events = itertools.takewhile(lambda event: not isinstance(event, w.SessionClosed), listener)
+        assert sum(isinstance(event, w.SessionMessage) for event in events) == 1000

@@ -177,15 +177,17 @@ impl<W: Clone> WaitQueue<W> {
             }
         }
         self.settle(engine);
+        // A hasty call shortens the start even while it waits behind others.
+        let is_early =
+            matches!(goal, Goal::Call { to, timeout, .. } if self.start.holds_back(engine, to, timeout));
         if let Some(ticket) = ticket {
             self.woken.remove(ticket);
             if let Some(waiter) = self.waiters.get(ticket).filter(|_| !self.grants.contains_key(ticket)) {
                 return Some(self.lines[&waiter.line].error);
             }
         }
-        let Goal::Call { to, timeout, .. } = goal else { return None };
         let error = SendError::RouteNotConnected(NoRoute::Unavailable);
-        self.start.holds_back(engine, to, timeout).then(|| {
+        is_early.then(|| {
             self.refuse(engine, goal, ticket, waker, error);
             error
         })

@@ -100,7 +100,7 @@ fn a_faulty_envelope_among_good_ones_ends_the_connection_in_its_place() {
     let good = records(0, 3, &["a"]);
     let changed = |at: usize| {
         let mut envelope = good.clone();
-        envelope[at] ^= 0x80;
+        envelope[at] ^= 0xc0;
         vec![envelope]
     };
     // The magic, the kind, the channel, the run, the topic's index, the number, and the lengths of the record.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use wakeful::OwnedEvent::Session;
 use wakeful::OwnedSessionEvent::{Message, Opened};
-use wakeful::internal::{TestClock, with_test_clock};
+use wakeful::internal::{OfferFlowControl, TestClock, with_test_clock};
 use wakeful::{
     ChannelName, Client, Endpoint, Packet, Publisher, SendError, Server, SessionDialler, SessionListener,
     Subscriber, Target, Transport,
@@ -70,6 +70,32 @@ fn a_frozen_caller_gets_no_further_request_taken_once_its_reply_is_kept() {
         frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Running));
         assert_eq!(calls.join_all().await, [true; 200]);
     });
+}
+
+#[tokio::test]
+async fn a_frozen_caller_without_flow_control_holds_up_no_other_on_libzmq() {
+    let (server, quiet, work) = (start(Transport::Libzmq), roomy(Transport::Direct), channel("work"));
+    let (endpoint, mut requests) = (serve(&server, &work), server.requests(&work).bounded(16, usize::MAX));
+    let mut frozen = builder(Transport::Direct).flow_control(false).build().unwrap();
+    frozen.connect(Client::new(work.clone(), rid("frozen")).server(endpoint.clone())).unwrap();
+    let mut ignore = wakeful::host_fn(|_, _| {});
+    until(|| {
+        let _ = frozen.turn(&mut ignore);
+        frozen.request(&work, &[b"?"], LONG).is_ok()
+    })
+    .await;
+    (1..100).for_each(|_| _ = frozen.request(&work, &[b"?"], LONG).unwrap());
+    frozen.flush();
+    let large = vec![0; 1 << 20];
+    let answer_all = async {
+        for _ in 0..100 {
+            requests.recv().await.unwrap().responder.reply(&[&large]).unwrap();
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), answer_all).await.expect("its requests are held");
+    tokio::spawn(echo(requests));
+    connect(&quiet, &work, "quiet", endpoint);
+    quiet.request(&work, &[b"?"], LONG).await.unwrap();
 }
 
 fn publisher_on(handle: &Handle, name: &ChannelName) -> Endpoint {
@@ -184,6 +210,7 @@ fn queued<T>(streams: &[Incoming<T>]) -> Vec<usize> {
 struct Slow(Instant);
 
 impl TestClock for Slow {
+    #[expect(clippy::disallowed_methods, reason = "this is a clock")]
     fn now(&self) -> Instant {
         self.0 + self.0.elapsed() / 100
     }

@@ -2,7 +2,9 @@
 //!
 //! Work takes no real time here: it only puts the server's clock ahead. The time-out is so long that no real delay matters.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
@@ -109,6 +111,30 @@ fn a_worker_that_takes_batches_of_two_fifths_of_the_time_out_answers_all() {
             }
         }
         assert_eq!(scene.failures().await, []);
+    });
+}
+
+#[test]
+fn the_requests_of_a_frozen_caller_show_no_overload() {
+    everywhere(async |transport| {
+        let mut scene = Scene::new(transport);
+        let (frozen, other) = (scene.caller("frozen").await, scene.caller("other").await);
+        frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
+        scene.ask(&frozen, 0, 100).await;
+        let large = vec![0; 1 << 20];
+        while let Poll::Ready(request) = poll_once(pin!(scene.requests.recv())).await {
+            request.unwrap().responder.reply(&[&large]).unwrap();
+        }
+        assert!(scene.requests.queued() > 0);
+        scene.spend(80);
+        until(|| scene.requests.queued() == 0).await;
+        let shed = |scene: &Scene| scene.server.with(|engine| engine.snapshot().counters.requests_shed);
+        let before = shed(&scene);
+        scene.ask(&other, 1, 20).await;
+        scene.spend(30);
+        let mut batch = Vec::new();
+        scene.requests.recv_many(&mut batch, 100).await;
+        assert_eq!((batch.len(), shed(&scene)), (20, before));
     });
 }
 
