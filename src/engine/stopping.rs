@@ -150,9 +150,12 @@ impl Engine {
 /// Returns what has not left yet.
 fn backlog(core: &Core) -> Backlog {
     let queued = core.table.iter().map(|(_, connection)| connection.queue.bytes());
-    let of_sessions =
-        core.sessions.links.iter().map(|(_, link)| (link.output.len() + link.stream.undelivered()) as u64);
-    core.io.backlog() + Backlog::of_bytes(queued.chain(of_sessions).sum())
+    let of_sessions = core.sessions.links.iter().map(|(_, link)| {
+        let bytes = (link.output.len() + link.stream.undelivered()) as u64;
+        let is_dialled = core.sessions.groups.get(link.group).is_some_and(|it| !it.is_listener());
+        Backlog { bytes_of_diallers: if is_dialled { bytes } else { 0 }, ..Backlog::of_bytes(bytes) }
+    });
+    core.io.backlog() + Backlog::of_bytes(queued.sum()) + of_sessions.sum()
 }
 
 fn warn_of(Backlog { bytes, published, .. }: Backlog) {

@@ -17,6 +17,8 @@ pub struct Backlog {
     /// Those of `bytes` that TCP holds for subscribers on libzmq, or foreign ones. Only a heartbeat or a change of filters
     /// would make such a subscriber reset a closed connection, so the kernel usually delivers them after the process has ended.
     pub bytes_to_libzmq: u64,
+    /// Those of `bytes` that dialled sessions have sent.
+    pub bytes_of_diallers: u64,
 }
 
 impl Backlog {
@@ -39,6 +41,7 @@ impl Add for Backlog {
             published: self.published + other.published,
             published_written: self.published_written + other.published_written,
             bytes_to_libzmq: self.bytes_to_libzmq + other.bytes_to_libzmq,
+            bytes_of_diallers: self.bytes_of_diallers + other.bytes_of_diallers,
         }
     }
 }

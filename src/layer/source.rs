@@ -1,6 +1,5 @@
 //! A *source* brings records, and can be paused by itself: a connection to a peer or a publisher, or a session.
 
-use crate::clock::ClockTime;
 use crate::fanout::Feed;
 use crate::host::Outbox;
 use crate::name::TopologyName;
@@ -102,10 +101,10 @@ impl Source {
     /// Tells the engine whether its requests wait for room for an answer. Returns whether they may, which needs a pause of its own.
     pub(super) fn set_held(self, core: &mut Core, is_held: bool) -> bool {
         let Self::Connection(id) = self else { return true };
-        let until = if is_held { ClockTime::END } else { core.clock_now() };
-        let may_wait = !is_held || pressure::pauses_alone(core, id);
-        if let Some(connection) = core.table.find_mut(id).filter(|_| may_wait) {
-            connection.calls.deadlines.held_until = Some(until);
+        let (now, may_wait) = (core.clock_now(), is_held && pressure::pauses_alone(core, id));
+        if let Some(connection) = core.table.find_mut(id) {
+            let since = &mut connection.calls.deadlines.held_since;
+            *since = may_wait.then(|| since.unwrap_or(now));
         }
         may_wait
     }

@@ -27,6 +27,8 @@ pub struct Start {
     seen: u64,
     /// The registrations whose calls may still wait, and until when.
     open: Vec<(TopologyName, ClockTime)>,
+    /// Whether a wait has begun that the waiting calls have not seen. Each may shorten it.
+    pub(super) is_new: bool,
 }
 
 impl Start {
@@ -43,11 +45,13 @@ impl Start {
                     topology.started_at.filter(|_| self.open.iter().all(|(name, _)| *name != topology.name));
                 self.open.extend(at.map(|at| (topology.name.clone(), at.plus(WAIT_MAX))));
             }
+            self.is_new = true;
         }
         let before = self.open.len();
         self.open.retain(|(name, until)| {
             core.clock.now().as_clock() < *until && caller(core, name).is_some_and(|it| is_dialling(core, it))
         });
+        self.is_new &= !self.open.is_empty();
         self.open.len() < before
     }
 

@@ -32,15 +32,15 @@ pub(super) fn judge(
     let status = connection.calls.deadlines.status(asked, now);
     let wait = wait_of(topology, connection, asked, now);
     // This comes first, because an expired request can be evidence of overload.
-    let (overload, was_held) = (&mut topology.overload, was_held(connection, asked));
+    let (overload, is_held) = (&mut topology.overload, wait.is_some_and(|it| is_held(connection, it, now)));
     let is_shed =
-        wait.is_some_and(|it| if was_held { overload.would_shed(it, now) } else { overload.sheds(it, now) });
+        wait.is_some_and(|it| if is_held { overload.would_shed(it, now) } else { overload.sheds(it, now) });
     if topology.policy.declines_expired() && (status.is_expired() || connection.has_ended()) {
         counters.requests_expired += 1;
         Err(DeclineReason::DeadlineExceeded)
     } else if is_shed || request_wait_max.is_some_and(|wait_max| status.status().waited > wait_max) {
         counters.requests_shed += 1;
-        if !was_held {
+        if !is_held {
             hints::note_shed(topology);
         }
         Err(DeclineReason::CapacityExceeded)
@@ -57,9 +57,11 @@ fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: Clo
     Some(if connection.has_ended() { left(wait) } else { wait })
 }
 
-/// Returns whether a request has waited for its caller to make room for an answer.
-fn was_held(connection: &Connection, asked: &Asked) -> bool {
-    connection.calls.deadlines.held_until.is_some_and(|until| asked.arrived <= until)
+/// Returns whether a request has waited long for its caller to make room for an answer. A short hold must not count, because the large answers
+/// of an overloaded server cause one again and again.
+fn is_held(connection: &Connection, wait: Wait, now: ClockTime) -> bool {
+    let since = connection.calls.deadlines.held_since;
+    since.is_some_and(|since| Wait { waited: now.nanos_since(since), ..wait }.is_long())
 }
 
 /// Returns a wait whose caller has left.
@@ -72,9 +74,12 @@ fn left(wait: Wait) -> Wait {
 #[cold]
 pub(super) fn note_end(core: &mut Core, index: ConnectionIx, asked: &Asked, is_leaving: bool) {
     let now = core.clock_now();
-    let Some(connection) = core.table.get_mut(index).filter(|it| !was_held(it, asked)) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
     let topology = core.topologies.get_mut(connection.topology);
-    let Some(wait) = wait_of(topology, connection, asked, now) else { return };
+    let Some(wait) = wait_of(topology, connection, asked, now).filter(|it| !is_held(connection, *it, now))
+    else {
+        return;
+    };
     let wait = if is_leaving { left(wait) } else { wait };
     topology.overload.note_end(wait.caller, wait.timeout, now);
     if wait.caller == Caller::Waits {

@@ -87,8 +87,8 @@ pub(crate) struct Deadlines {
     /// The record and the time-out of the last request that [has waited](Asked::has_waited) and has ended. Its caller may yet say that
     /// this was too late, because the wait in the socket is unknown here.
     pub(crate) last_waited: Option<(u64, u64)>,
-    /// Until when a layer has held the peer's requests back, because the peer had no room for an answer.
-    pub(crate) held_until: Option<ClockTime>,
+    /// Since when a layer holds the peer's requests back, because the peer has no room for an answer.
+    pub(crate) held_since: Option<ClockTime>,
 }
 
 impl Deadlines {

@@ -16,7 +16,7 @@
 //! A caller can also be less patient than its time-out says, and cancel or leave. But callers do that for many reasons, so it is evidence
 //! only in a [`Backlog`] that outlasts any healthy burst, and in which they give up over a quarter of the requests.
 //!
-//! A request that has waited for its own caller to make room for an answer is declined like any other, but is never evidence.
+//! A request that has waited long for its own caller to make room for an answer is declined like any other, but is no evidence.
 //!
 //! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
 //! patient one declined.
@@ -58,6 +58,11 @@ impl Wait {
     #[inline]
     pub(crate) fn is_long(self) -> bool {
         self.waited > self.timeout / 4
+    }
+
+    #[inline]
+    fn is_too_long(self) -> bool {
+        self.waited > three_quarters(self.timeout)
     }
 }
 
@@ -116,7 +121,7 @@ impl Overload {
             return false;
         }
         self.backlog.note_long_wait(wait, now);
-        if wait.waited > three_quarters(wait.timeout) || wait.caller == Caller::TimedOut {
+        if wait.is_too_long() || wait.caller == Caller::TimedOut {
             self.note_evidence(wait.timeout, now);
             return true;
         }
@@ -133,7 +138,7 @@ impl Overload {
 
     /// Returns whether to decline a request whose wait says nothing about the load.
     pub(crate) fn would_shed(&self, wait: Wait, now: ClockTime) -> bool {
-        wait.waited > three_quarters(wait.timeout) || wait.is_long() && self.concerns(wait, now)
+        wait.is_too_long() || wait.is_long() && self.concerns(wait, now)
     }
 
     fn concerns(&self, wait: Wait, now: ClockTime) -> bool {

@@ -114,8 +114,6 @@ pub(crate) struct Receiving {
     pub(crate) last_peer: Option<Arc<Peer>>,
     /// The connection and the number of the published record that is in its handler.
     pub(crate) published: Option<(ConnectionIx, u64)>,
-    /// The standbys that are paused with the active connection to their publisher, each with that connection.
-    pub(crate) paused_standbys: Vec<(ConnectionId, ConnectionId)>,
     /// The last long absence of the host, for subscribers with `keep_latest`.
     pub(crate) absence: Absence,
     /// Empty, except while a feed is called.
@@ -152,7 +150,6 @@ impl Core {
                 records: Some(Box::default()),
                 last_peer: None,
                 published: None,
-                paused_standbys: Vec::new(),
                 absence: Absence::default(),
                 effects: Effects::default(),
                 table_full_rejects: (now, 0),

@@ -165,12 +165,21 @@ fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
     let (mut node, mut server, (_listener, silent)) = (new(), new(), mute());
     let at = server.serve(Server::new(channel(), rid("s"), any()));
     node.engine.connect(Client::new(channel(), rid("c")).server(at).server(silent)).unwrap();
-    until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
     let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
-    let [patient, hasty] = [s(3_600), Duration::from_millis(70)].map(|timeout| {
-        let goal =
-            Goal::Call { to: Target::Channel(&name), parts: &[], is_request: true, timeout: Some(timeout) };
-        assert!(queue.holds_back(&mut node.engine, goal, &mut None, &()).is_some());
+    let to = Target::Channel(&name);
+    let mut calls = [s(3_600), Duration::from_millis(70)]
+        .map(|timeout| (Goal::Call { to, parts: &[], is_request: true, timeout: Some(timeout) }, None));
+    for (goal, ticket) in &mut calls {
+        if queue.holds_back(&mut node.engine, *goal, ticket, &()).is_none() {
+            let error = node.engine.request(to, &[], s(1)).unwrap_err();
+            queue.refuse(&mut node.engine, *goal, ticket, &(), error);
+        }
+    }
+    until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
+    queue.follow(&mut node.engine, true);
+    let [patient, hasty] = calls.map(|(goal, mut ticket)| {
+        assert!(queue.is_woken(ticket.unwrap()));
+        assert!(queue.holds_back(&mut node.engine, goal, &mut ticket, &()).is_some());
         queue.due_at(&node.engine).unwrap()
     });
     assert!(hasty < patient);

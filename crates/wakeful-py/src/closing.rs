@@ -45,9 +45,12 @@ impl Linger {
         let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
         // Without a time-out, what the kernel can deliver by itself gets only the shorter wait of the drop that follows.
-        let undelivered = (may_wait && backlog.has_readers)
+        let of_feeds = |left: &internal::Backlog| {
+            self.timeout.is_some() || left.published > 0 || left.bytes > left.bytes_to_libzmq
+        };
+        let undelivered = (may_wait && (backlog.has_subscribers || backlog.has_dialled))
             .then(|| internal::backlog(&state.engine))
-            .filter(|left| self.timeout.is_some() || left.published > 0 || left.bytes > left.bytes_to_libzmq)
+            .filter(|left| left.bytes_of_diallers > 0 || backlog.has_subscribers && of_feeds(left))
             .unwrap_or_default();
         let progress = &mut state.closing;
         progress.note(backlog, undelivered, sessions);

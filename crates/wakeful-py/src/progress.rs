@@ -13,15 +13,17 @@ pub(crate) struct Backlog {
     pub(crate) queued: u64,
     /// The messages whose confirmation can still come.
     pub(crate) pending: u64,
-    /// Whether it has readers that confirm nothing: subscribers on the direct transport, or the listener of a session that has sent packets.
-    pub(crate) has_readers: bool,
+    /// Whether a publisher on the direct transport has subscribers.
+    pub(crate) has_subscribers: bool,
+    /// Whether a dialler of a session has sent packets.
+    pub(crate) has_dialled: bool,
 }
 
 /// How far the close has come. The engine keeps this, so that one wait can continue another.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     pub(crate) backlog: Backlog,
-    /// What the close still waits to see reach its peer's machine, if the engine has such readers. They confirm nothing, so only TCP's
+    /// What the close still waits to see reach its peer's machine, if the engine has subscribers or a dialler's packets. Their readers confirm nothing, so only TCP's
     /// acknowledgements show that they read, and that they have all.
     pub(crate) undelivered: Undelivered,
     /// The fewest undelivered bytes since the backlog last moved.

@@ -220,8 +220,8 @@ impl State {
         Backlog {
             queued: queued.sum::<u64>() + self.inbox.unsent.len() as u64,
             pending: self.engine.delivery().pending.saturating_sub(hopeless.sum()),
-            has_readers: !subscribers.is_empty()
-                || session_groups.iter().any(|it| !it.is_listener && it.open > 0 && it.sent.records > 0),
+            has_subscribers: !subscribers.is_empty(),
+            has_dialled: session_groups.iter().any(|it| !it.is_listener && it.sent.records > 0),
         }
     }
 

@@ -393,6 +393,11 @@ impl<W: Clone> WaitQueue<W> {
         if self.start.follow(engine.core_ref()) || has_read {
             self.unblock(Obstacle::Route);
         }
+        if std::mem::take(&mut self.start.is_new) {
+            for line in self.lines.keys().copied().collect::<Vec<_>>() {
+                self.wake_line(line);
+            }
+        }
         let core = engine.core_ref();
         self.follow_places(core);
         for class in self.groups.keys().copied().collect::<SmallVec<_, 4>>() {

@@ -45,9 +45,6 @@ pub(crate) fn set_for_connection(core: &mut Core, id: ConnectionId, is_paused: b
         core.topologies.get_mut(topology).paused_for = None;
         return follow_all(core);
     }
-    if !is_paused {
-        resume_standbys(core, id);
-    }
     let is_alone = pauses_alone(core, id);
     let Some(connection) = core.table.find_mut(id) else { return };
     let (account, topology) = (connection.account, connection.topology);
@@ -69,24 +66,6 @@ pub(crate) fn set_for_connection(core: &mut Core, id: ConnectionId, is_paused: b
 /// Returns whether the pause of a connection lets the others go on. Only credit bounds the hold of one peer on a shared socket.
 pub(crate) fn pauses_alone(core: &Core, id: ConnectionId) -> bool {
     core.table.find(id).is_none_or(|it| it.has_credit() || !has_shared_socket(core, it))
-}
-
-/// Pauses a standby until the `active` connection to its publisher resumes. Otherwise it would discard what it may yet have to deliver.
-pub(crate) fn pause_standby(core: &mut Core, standby: ConnectionId, active: ConnectionId) {
-    if !core.receiving.paused_standbys.contains(&(standby, active)) {
-        core.receiving.paused_standbys.push((standby, active));
-        core.ends.scan.announce();
-        follow(core, standby.index());
-    }
-}
-
-fn resume_standbys(core: &mut Core, active: ConnectionId) {
-    while let Some(at) = core.receiving.paused_standbys.iter().position(|(_, other)| *other == active) {
-        let (standby, _) = core.receiving.paused_standbys.swap_remove(at);
-        if core.table.find(standby).is_some() {
-            follow(core, standby.index());
-        }
-    }
 }
 
 fn has_shared_socket(core: &Core, connection: &Connection) -> bool {
@@ -137,17 +116,15 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
 
 /// Stops or resumes reading from a publisher, as its subscriber demands. Returns whether the connection is paused.
 fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
-    let Core { table, topologies, rotation, liveness, watch, receiving, .. } = core;
+    let Core { table, topologies, rotation, liveness, watch, .. } = core;
     let moment = watch.moment();
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
     };
-    let Some(Connection { id, feed: Some(feed), topology, check, is_paused, .. }) = table.get_mut(index)
-    else {
+    let Some(Connection { feed: Some(feed), topology, check, is_paused, .. }) = table.get_mut(index) else {
         return false;
     };
-    let is_paused = *is_paused || receiving.paused_standbys.iter().any(|(standby, _)| standby == id);
-    if is_paused || topologies.get(*topology).pressure == Pressure::Paused {
+    if *is_paused || topologies.get(*topology).pressure == Pressure::Paused {
         rotation.stop_reading(key);
         let time_left =
             check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);

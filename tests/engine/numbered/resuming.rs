@@ -1,6 +1,5 @@
 //! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
 
-use wakeful::internal::{Load, Shares, Source};
 use wakeful::{Event, HostState, OwnedEvent, Pressure, Publisher, Registration, Target, Transport, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair};
 use wakeful_testkit::proxy::Proxy;
@@ -205,40 +204,6 @@ fn a_drain_after_a_long_pause_lets_no_standby_take_the_backlog_away() {
     pass_all(&mut [&mut source, &mut sink], ms(200), ms(50));
     sink.engine.set_registration_pressure(&input, Pressure::Running).unwrap();
     pass_all(&mut [&mut source, &mut sink], s(3), ms(50));
-    assert_eq!(sink.events().iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count(), 80);
-}
-
-#[test]
-fn a_standby_is_paused_with_the_connection_that_a_layer_pauses() {
-    transport::pin(Transport::Direct);
-    let (mut source, at) = direct(publisher(true));
-    let second = Proxy::to(&at);
-    let mut sink = subscribe(subscriber(true).backpressure(), &at);
-    expect(&mut source, &mut sink, &["ready"]);
-    sink.engine.set_publisher_endpoints(&channel(), &[at, second.endpoint.clone()]).unwrap();
-    expect(&mut source, &mut sink, &["ready"]);
-    second.freeze();
-    publish(&mut source, "t", "queued");
-    settle(&mut [&mut source]);
-    let (mut shares, mut queued) = (Shares::default(), None);
-    let mut host = host_fn(|_, outbox| {
-        if let Some(from) = Source::of_published(outbox) {
-            let share = *queued.insert(shares.add(from, 1));
-            assert!(shares.limit(share, Load { records: 1, bytes: 1 }));
-            shares.apply(outbox);
-        }
-    });
-    (0..3).for_each(|_| _ = sink.engine.turn_at(sink.now, &mut host));
-    second.thaw();
-    for _ in 0..80 {
-        publish(&mut source, "t", "backlog");
-        settle(&mut [&mut source, &mut sink]);
-    }
-    sink.engine.set_publisher_endpoints(&channel(), std::slice::from_ref(&second.endpoint)).unwrap();
-    settle(&mut [&mut source, &mut sink]);
-    shares.take(queued.unwrap(), 1);
-    shares.apply(&mut sink.engine.outbox());
-    settle(&mut [&mut source, &mut sink]);
     assert_eq!(sink.events().iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count(), 80);
 }
 

@@ -87,6 +87,15 @@ impl Scene {
         parts[0][0]
     }
 
+    /// Gives large answers, until their caller has no room.
+    async fn answer_until_held(&mut self) {
+        let large = vec![0; 1 << 20];
+        while let Poll::Ready(request) = poll_once(pin!(self.requests.recv())).await {
+            request.unwrap().responder.reply(&[&large]).unwrap();
+        }
+        assert!(self.requests.queued() > 0);
+    }
+
     /// Returns the payload and the error of each call that fails.
     async fn failures(&mut self) -> Vec<(u8, RequestError)> {
         let ends = std::mem::take(&mut self.calls).join_all().await;
@@ -121,11 +130,7 @@ fn the_requests_of_a_frozen_caller_show_no_overload() {
         let (frozen, other) = (scene.caller("frozen").await, scene.caller("other").await);
         frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
         scene.ask(&frozen, 0, 100).await;
-        let large = vec![0; 1 << 20];
-        while let Poll::Ready(request) = poll_once(pin!(scene.requests.recv())).await {
-            request.unwrap().responder.reply(&[&large]).unwrap();
-        }
-        assert!(scene.requests.queued() > 0);
+        scene.answer_until_held().await;
         scene.spend(80);
         until(|| scene.requests.queued() == 0).await;
         let shed = |scene: &Scene| scene.server.with(|engine| engine.snapshot().counters.requests_shed);
@@ -135,6 +140,24 @@ fn the_requests_of_a_frozen_caller_show_no_overload() {
         let mut batch = Vec::new();
         scene.requests.recv_many(&mut batch, 100).await;
         assert_eq!((batch.len(), shed(&scene)), (20, before));
+    });
+}
+
+#[test]
+fn a_short_wait_for_room_hides_no_overload() {
+    everywhere(async |transport| {
+        let mut scene = Scene::new(transport);
+        let caller = scene.caller("caller").await;
+        caller.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
+        scene.ask(&caller, 0, 100).await;
+        scene.answer_until_held().await;
+        caller.with(|engine| engine.set_pressure(wakeful::Pressure::Running));
+        scene.handle(80).await;
+        until(|| scene.requests.queued() == 0).await;
+        scene.ask(&caller, 1, 20).await;
+        scene.spend(30);
+        until(|| scene.requests.queued() == 0).await;
+        assert_eq!(scene.failures().await.iter().filter(|(payload, _)| *payload == 1).count(), 20);
     });
 }
 

@@ -46,6 +46,7 @@ impl Publisher {
                 published: queue.records().max(u64::from(!queue.is_empty())),
                 published_written: written as u64,
                 bytes_to_libzmq: stream.map_or(0, Stream::undelivered) as u64,
+                bytes_of_diallers: 0,
             }
         };
         self.subscribers.iter().map(|(_, subscriber)| of_subscriber(subscriber)).sum()

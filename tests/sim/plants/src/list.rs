@@ -525,8 +525,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-hasty-shedding",
         file: "requests/overload.rs",
-        text: "wait.waited > three_quarters(wait.timeout)",
-        by: "wait.waited > three_quarters(wait.timeout) >> u8::from(PLANTED)",
+        text: "self.waited > three_quarters(self.timeout)",
+        by: "self.waited > three_quarters(self.timeout) >> u8::from(PLANTED)",
     },
     // It forgets when a held request has arrived.
     Plant {
