@@ -43,7 +43,7 @@ def test_a_publisher_that_waits_loses_nothing_to_a_reader_that_has_set_nothing(m
         for sent in range(10_000):
             publisher.publish_wait("ticks", "t", b"%d" % sent, part, timeout=0.5)
     assert sent > 64
-    records = [event for event in itertools.islice(reader, sent) if isinstance(event, w.Published)]
+    records = itertools.islice((event for event in reader if isinstance(event, w.Published)), sent)
     assert [record.parts[0] for record in records] == [b"%d" % at for at in range(sent)]
 
 

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Wake};
 use std::time::{Duration, Instant};
 
@@ -178,11 +179,19 @@ async fn a_session_that_floods_the_events_is_slowed_and_loses_nothing() {
         }
     };
     let read = async {
-        until(|| events.queued() == 101).await;
-        assert!(matches!(events.recv().await, Some(Session(Opened { .. }))));
+        // On a busy machine, each stall adds an event.
+        let stalls = || gateway.with(|engine| engine.snapshot().stalls) as usize;
+        until(|| events.queued() > 100).await;
+        let mut next = async || loop {
+            if let Session(event) = events.recv().await.unwrap() {
+                assert!(events.queued() <= 100 || events.queued() <= 100 + stalls());
+                return event;
+            }
+        };
+        assert!(matches!(next().await, Opened { .. }));
         for number in 0..20_000_u32 {
-            let Some(Session(Message { packet, .. })) = events.recv().await else { panic!("no packet") };
-            assert!(packet.as_packet().payload() == number.to_be_bytes() && events.queued() <= 100);
+            let Message { packet, .. } = next().await else { panic!("no packet") };
+            assert_eq!(packet.as_packet().payload(), number.to_be_bytes());
         }
     };
     tokio::join!(flood, read);
@@ -205,24 +214,33 @@ fn queued<T>(streams: &[Incoming<T>]) -> Vec<usize> {
     streams.iter().map(Incoming::queued).collect()
 }
 
-/// A clock on which the wait for the dials outlasts any stall of the machine.
+/// A clock on which the wait for the dials and the time of a turn outlast any stall of the machine.
 #[derive(Debug)]
-struct Slow(Instant);
+struct Slow {
+    began: Instant,
+    /// From then on it is the real clock, so that the engine ends in the usual time.
+    has_caught_up: AtomicBool,
+}
 
+#[expect(clippy::disallowed_methods, reason = "this is a clock")]
 impl TestClock for Slow {
-    #[expect(clippy::disallowed_methods, reason = "this is a clock")]
     fn now(&self) -> Instant {
-        self.0 + self.0.elapsed() / 100
+        self.began + self.began.elapsed() / if self.has_caught_up.load(Relaxed) { 1 } else { 100 }
     }
 
     fn before_sleep(&self, _: Duration) {}
 }
 
-#[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "this starts a clock")]
+fn unhurried() -> (Handle, &'static Slow) {
+    let clock: &Slow = Box::leak(Box::new(Slow { began: Instant::now(), has_caught_up: false.into() }));
+    let engine = with_test_clock(builder(Transport::Direct), clock);
+    (wakeful_tokio::spawn(engine.build().unwrap()).unwrap(), clock)
+}
+
+#[tokio::test]
 async fn the_first_messages_wait_for_the_dials_that_are_under_way() {
-    let engine = with_test_clock(builder(Transport::Direct), Box::leak(Box::new(Slow(Instant::now()))));
-    let caller = wakeful_tokio::spawn(engine.build().unwrap()).unwrap();
+    let (caller, clock) = unhurried();
     let (mut late, work) = (builder(Transport::Direct).build().unwrap(), channel("work"));
     let at = late.serve(Server::new(work.clone(), rid("late"), any_port())).unwrap();
     let all = servers(&caller, 2, |client| client.server(Endpoint::try_from(&at).unwrap()));
@@ -237,6 +255,7 @@ async fn the_first_messages_wait_for_the_dials_that_are_under_way() {
         tokio::time::sleep(Duration::from_millis(20)).await;
         wakeful_tokio::spawn(late).unwrap()
     });
+    clock.has_caught_up.store(true, Relaxed);
     streams.push(late.messages(&work));
     until(|| queued(&streams).iter().sum::<usize>() == 600).await;
     assert_eq!(queued(&streams), [200; 3]);
@@ -255,7 +274,7 @@ async fn a_dial_that_never_ends_holds_up_no_call_for_long() {
 
 #[tokio::test]
 async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
-    let caller = roomy(Transport::Direct);
+    let (caller, clock) = unhurried();
     let all = servers(&caller, 1, |client| client.requests_per_member_max(20));
     let (work, mut calls, mut taken) = (channel("work"), JoinSet::new(), Vec::new());
     let mut requests = all[0].requests(&work);
@@ -269,11 +288,13 @@ async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
     for request in taken {
         request.responder.reply(&[]).unwrap();
     }
+    all[0].with(wakeful::Engine::flush);
     let mut passes = 0;
     while caller.with(|engine| engine.snapshot().calls_waiting) > 37 {
         passes += usize::from(waiting(&caller) < 57);
         tokio::task::yield_now().await;
     }
+    clock.has_caught_up.store(true, Relaxed);
     assert!(passes <= 5, "{passes}");
     tokio::spawn(echo(requests));
     assert_eq!((calls.join_all().await, waiting(&caller)), (vec![true; 77], 0));

@@ -116,9 +116,13 @@ pub async fn ready(handle: &Handle) -> Peer {
 
 /// Waits for a state of which no event tells.
 pub async fn until(mut is_reached: impl FnMut() -> bool) {
-    while !is_reached() {
+    for _ in 0..2 * LONG.as_millis() {
+        if is_reached() {
+            return;
+        }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+    panic!("it hangs");
 }
 
 /// Polls a future once, whatever is left of the task's budget.
