@@ -103,8 +103,7 @@ impl Source {
         let Self::Connection(id) = self else { return true };
         let (now, may_wait) = (core.clock_now(), is_held && pressure::pauses_alone(core, id));
         if let Some(connection) = core.table.find_mut(id) {
-            let since = &mut connection.calls.deadlines.held_since;
-            *since = may_wait.then(|| since.unwrap_or(now));
+            connection.calls.deadlines.holds.get_or_insert_default().set(may_wait, now);
         }
         may_wait
     }

@@ -27,8 +27,8 @@ pub struct Start {
     seen: u64,
     /// The registrations whose calls may still wait, and until when.
     open: Vec<(TopologyName, ClockTime)>,
-    /// Whether a wait has begun that the waiting calls have not seen. Each may shorten it.
-    pub(super) is_new: bool,
+    /// The registrations for which a call has asked for a shorter wait, before a peer was ready.
+    shortened: Vec<(TopologyName, Duration)>,
 }
 
 impl Start {
@@ -43,15 +43,15 @@ impl Start {
             for (_, topology) in core.topologies.iter() {
                 let at =
                     topology.started_at.filter(|_| self.open.iter().all(|(name, _)| *name != topology.name));
-                self.open.extend(at.map(|at| (topology.name.clone(), at.plus(WAIT_MAX))));
+                let shortened = self.shortened.iter().find(|(name, _)| *name == topology.name);
+                let wait = shortened.map_or(WAIT_MAX, |(_, wait)| *wait);
+                self.open.extend(at.map(|at| (topology.name.clone(), at.plus(wait))));
             }
-            self.is_new = true;
         }
         let before = self.open.len();
         self.open.retain(|(name, until)| {
             core.clock.now().as_clock() < *until && caller(core, name).is_some_and(|it| is_dialling(core, it))
         });
-        self.is_new &= !self.open.is_empty();
         self.open.len() < before
     }
 
@@ -62,17 +62,28 @@ impl Start {
             self.follow(core);
         }
         let chooses = !matches!(to, Target::Node(..) | Target::Server(..) | Target::Peer(_));
-        let Some(own) = topology_of(core, to).filter(|_| chooses && !self.open.is_empty()) else {
-            return false;
-        };
-        let name = &core.topologies.get(own).name;
+        let Some(own) = topology_of(core, to).filter(|_| chooses) else { return false };
+        let (topology, wait) =
+            (core.topologies.get(own), timeout.map_or(WAIT_MAX, |it| it / TIMEOUT_DIVISOR));
+        let name = &topology.name;
+        if topology.started_at.is_none() && wait < WAIT_MAX {
+            self.shorten(core, name, wait);
+        }
         let Some((_, until)) = self.open.iter_mut().find(|(other, _)| other == name) else {
             return false;
         };
         let now = core.clock.now().as_clock();
-        *until =
-            timeout.map_or(*until, |timeout| now.plus((timeout / TIMEOUT_DIVISOR).min(until.since(now))));
+        *until = now.plus(wait).min(*until);
         now < *until && is_dialling(core, own)
+    }
+
+    fn shorten(&mut self, core: &Core, name: &TopologyName, wait: Duration) {
+        if let Some((_, known)) = self.shortened.iter_mut().find(|(other, _)| other == name) {
+            *known = wait.min(*known);
+        } else {
+            self.shortened.retain(|(other, _)| caller(core, other).is_some());
+            self.shortened.push((name.clone(), wait));
+        }
     }
 
     /// Returns when the next wait ends at the latest.

@@ -57,11 +57,11 @@ fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: Clo
     Some(if connection.has_ended() { left(wait) } else { wait })
 }
 
-/// Returns whether a request has waited long for its caller to make room for an answer. A short hold must not count, because the large answers
-/// of an overloaded server cause one again and again.
+/// Returns whether the time for which a request has waited for its caller to make room for an answer is long by itself. Less must not count,
+/// because the large answers of an overloaded server cause short holds again and again.
 fn is_held(connection: &Connection, wait: Wait, now: ClockTime) -> bool {
-    let since = connection.calls.deadlines.held_since;
-    since.is_some_and(|since| Wait { waited: now.nanos_since(since), ..wait }.is_long())
+    let holds = connection.calls.deadlines.holds.as_ref();
+    holds.is_some_and(|it| Wait { waited: it.between(wait.arrived, now), ..wait }.is_long())
 }
 
 /// Returns a wait whose caller has left.

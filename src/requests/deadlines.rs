@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::holds::Holds;
 use super::overload::{Caller, Wait};
 use crate::clock::ClockTime;
 use crate::wire::calls::GivenUp;
@@ -87,8 +88,7 @@ pub(crate) struct Deadlines {
     /// The record and the time-out of the last request that [has waited](Asked::has_waited) and has ended. Its caller may yet say that
     /// this was too late, because the wait in the socket is unknown here.
     pub(crate) last_waited: Option<(u64, u64)>,
-    /// Since when a layer holds the peer's requests back, because the peer has no room for an answer.
-    pub(crate) held_since: Option<ClockTime>,
+    pub(crate) holds: Option<Box<Holds>>,
 }
 
 impl Deadlines {

@@ -2,6 +2,7 @@
 //! to this module as an argument. The module knows no socket, no record, no topology and no host.
 
 pub(crate) mod deadlines;
+pub(crate) mod holds;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod overdue;

@@ -177,10 +177,8 @@ fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
     }
     until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
     queue.follow(&mut node.engine, true);
-    let [patient, hasty] = calls.map(|(goal, mut ticket)| {
-        assert!(queue.is_woken(ticket.unwrap()));
-        assert!(queue.holds_back(&mut node.engine, goal, &mut ticket, &()).is_some());
-        queue.due_at(&node.engine).unwrap()
-    });
-    assert!(hasty < patient);
+    let due_at = queue.due_at(&node.engine).unwrap();
+    assert!(due_at <= node.now + Duration::from_millis(7));
+    let [_, (_, hasty)] = calls;
+    assert!(!queue.is_woken(hasty.unwrap()));
 }

@@ -103,8 +103,8 @@ pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
     } else if progress.backlog.queued > 0 || !progress.undelivered.is_empty() {
         warn("records still waited to be sent".into());
     }
-    if progress.sessions > 0 {
-        warn(format!("sessions may have missed their last packets: {}", progress.sessions));
+    if let sessions @ 1.. = progress.sessions + progress.cut_sessions {
+        warn(format!("sessions may have missed their last packets: {sessions}"));
     }
     if dropped > 0 {
         warn(format!("published records were dropped for slow subscribers: {dropped}"));

@@ -17,6 +17,8 @@ pub(crate) struct Backlog {
     pub(crate) has_subscribers: bool,
     /// Whether a dialler of a session has sent packets.
     pub(crate) has_dialled: bool,
+    /// The open sessions of such diallers.
+    pub(crate) dialled: usize,
 }
 
 /// How far the close has come. The engine keeps this, so that one wait can continue another.
@@ -30,6 +32,8 @@ pub(crate) struct Progress {
     bytes_least: u64,
     /// The accepted sessions that may not have read all yet.
     pub(crate) sessions: usize,
+    /// The dialled sessions that have ended before their packets had left.
+    pub(crate) cut_sessions: usize,
     /// When any of these last moved.
     pub(crate) moved_at: Option<Instant>,
     /// If the wait has ended by itself, what it has left of its time-out.
@@ -42,6 +46,9 @@ impl Progress {
     /// Notes what is left now. Growth is no movement, because each beacon adds to the queue of a frozen subscriber. Nor is
     /// a fall that only undoes such growth, as when another subscriber acknowledges its beacon.
     pub(crate) fn note(&mut self, backlog: Backlog, undelivered: Undelivered, sessions: usize) {
+        if self.undelivered.bytes_of_diallers > 0 {
+            self.cut_sessions += self.backlog.dialled.saturating_sub(backlog.dialled);
+        }
         let has_moved = self.moved_at.is_none()
             || backlog.queued < self.backlog.queued
             || backlog.pending != self.backlog.pending

@@ -216,12 +216,14 @@ impl State {
             .chain(session_groups.iter().map(|it| it.queue_memory))
             .chain(sessions.iter().map(|it| it.queued_bytes as u64))
             .chain(subscribers.iter().map(|it| it.queued as u64));
+        let diallers = session_groups.iter().filter(|it| !it.is_listener && it.sent.records > 0);
         let hopeless = connections.iter().filter(|it| !it.has_flow_control).map(|it| it.delivery.pending);
         Backlog {
             queued: queued.sum::<u64>() + self.inbox.unsent.len() as u64,
             pending: self.engine.delivery().pending.saturating_sub(hopeless.sum()),
             has_subscribers: !subscribers.is_empty(),
-            has_dialled: session_groups.iter().any(|it| !it.is_listener && it.sent.records > 0),
+            has_dialled: diallers.clone().next().is_some(),
+            dialled: diallers.map(|it| it.open).sum(),
         }
     }
 

@@ -237,14 +237,20 @@ impl<W: Clone> WaitQueue<W> {
         let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
         self.follow_places(core);
         self.remove(ticket);
-        // If it has taken its member's last place, the next request need not try to learn that.
         if let Some((id, line)) =
             id.filter(|_| was_accepted).and_then(|id| Some((id, self.lines.get_mut(&id)?)))
-            && let (Some(_), Some(member), None) = (line.route.pool, line.route.member, line.obstacle)
-            && member.has_place(core) == Some(false)
         {
-            (line.error, line.obstacle) = (SendError::WouldBlock, Some(Obstacle::Room(member)));
-            self.blocked.insert((Obstacle::Room(member), id));
+            // The others have a route now, and wait only for their turn.
+            if matches!(line.error, SendError::RouteNotConnected(_)) {
+                line.error = SendError::WouldBlock;
+            }
+            // If it has taken its member's last place, the next request need not try to learn that.
+            if let (Some(_), Some(member), None) = (line.route.pool, line.route.member, line.obstacle)
+                && member.has_place(core) == Some(false)
+            {
+                (line.error, line.obstacle) = (SendError::WouldBlock, Some(Obstacle::Room(member)));
+                self.blocked.insert((Obstacle::Room(member), id));
+            }
         }
         self.settle(engine);
     }
@@ -392,11 +398,6 @@ impl<W: Clone> WaitQueue<W> {
     fn follow_turn(&mut self, engine: &mut Engine, has_read: bool) {
         if self.start.follow(engine.core_ref()) || has_read {
             self.unblock(Obstacle::Route);
-        }
-        if std::mem::take(&mut self.start.is_new) {
-            for line in self.lines.keys().copied().collect::<Vec<_>>() {
-                self.wake_line(line);
-            }
         }
         let core = engine.core_ref();
         self.follow_places(core);
