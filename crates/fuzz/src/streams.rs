@@ -10,6 +10,9 @@ use wakeful::internal::parsers::{
 };
 
 const BYTES_MAX: u32 = 1024;
+/// Where an envelope has its kind, and the mark in it.
+const KIND_AT: usize = 2;
+const AWAITED: u8 = 0x80;
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let source = Source { channel: 1, run: 2 };
@@ -87,6 +90,8 @@ fn envelope(name: &[u8], bytes: &[u8]) {
         Content::Records { topic, first, count } => {
             assert!(first.checked_add(count.into()).is_some() && name.len() <= numbered::TOPIC_BYTES_MAX);
             source.begin_records(topic, first, &mut again);
+            // The mark of a publisher that waits is no part of the content.
+            again[KIND_AT] |= bytes[KIND_AT] & AWAITED;
             copy_records(count, &mut again);
         }
         Content::Unnumbered { count } => {
