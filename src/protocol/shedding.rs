@@ -57,8 +57,8 @@ fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: Clo
     Some(if connection.has_ended() { left(wait) } else { wait })
 }
 
-/// Returns whether the time for which a request has waited for its caller to make room for an answer is long by itself. Less must not count,
-/// because the large answers of an overloaded server cause short holds again and again.
+/// Returns whether a request has waited for over a quarter of its time-out for its own caller to make room for an answer. Less must not
+/// count, because the large answers of an overloaded server cause short holds again and again.
 fn is_held(connection: &Connection, wait: Wait, now: ClockTime) -> bool {
     let holds = connection.calls.deadlines.holds.as_ref();
     holds.is_some_and(|it| Wait { waited: it.between(wait.arrived, now), ..wait }.is_long())

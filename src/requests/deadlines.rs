@@ -88,6 +88,7 @@ pub(crate) struct Deadlines {
     /// The record and the time-out of the last request that [has waited](Asked::has_waited) and has ended. Its caller may yet say that
     /// this was too late, because the wait in the socket is unknown here.
     pub(crate) last_waited: Option<(u64, u64)>,
+    /// `None` until a layer first holds the peer's requests back.
     pub(crate) holds: Option<Box<Holds>>,
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wakeful::internal::{Goal, Rules, Ticket, WaitQueue};
-use wakeful::{Client, Event, OwnedEvent, ReplyToken, Server, Target, Weight, host_fn};
+use wakeful::{Client, Event, OwnedEvent, ReplyToken, SendError, Server, Target, Weight, host_fn};
 use wakeful_testkit::{Dice, Node, any, channel, mute, rid, s, settle, transport, until};
 
 /// A caller whose requests are numbered, and have a key or go to any worker.
@@ -181,4 +181,26 @@ fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
     assert!(due_at <= node.now + Duration::from_millis(7));
     let [_, (_, hasty)] = calls;
     assert!(!queue.is_woken(hasty.unwrap()));
+}
+
+#[test]
+fn the_calls_behind_an_accepted_one_no_longer_lack_a_route() {
+    let new = || Node::of(transport::direct().build().unwrap());
+    let (mut node, mut server) = (new(), new());
+    let at = server.serve(Server::new(channel(), rid("s"), any()));
+    node.engine.connect(Client::new(channel(), rid("c")).server(at)).unwrap();
+    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
+    let to = Target::Channel(&name);
+    let (goal, mut tickets) = (Goal::Call { to, parts: &[], is_request: false, timeout: None }, [None; 3]);
+    let no_route = node.engine.send(to, &[]).unwrap_err();
+    queue.refuse(&mut node.engine, goal, &mut tickets[0], &(), no_route);
+    for ticket in &mut tickets[1..] {
+        assert_eq!(queue.holds_back(&mut node.engine, goal, ticket, &()), Some(no_route));
+    }
+    until(&mut [&mut node, &mut server], "it is ready", |all| all[0].ready_peers() == 1);
+    queue.follow(&mut node.engine, true);
+    assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[0], &()), None);
+    node.engine.send(to, &[]).unwrap();
+    queue.leave(&mut node.engine, tickets[0].unwrap(), true);
+    assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[2], &()), Some(SendError::WouldBlock));
 }

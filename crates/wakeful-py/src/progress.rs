@@ -25,8 +25,8 @@ pub(crate) struct Backlog {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
     pub(crate) backlog: Backlog,
-    /// What the close still waits to see reach its peer's machine, if the engine has subscribers or a dialler's packets. Their readers confirm nothing, so only TCP's
-    /// acknowledgements show that they read, and that they have all.
+    /// The published records and a dialler's packets that have not reached their readers' machines. Those readers confirm nothing, so only
+    /// TCP's acknowledgements show that they read, and that they have all.
     pub(crate) undelivered: Undelivered,
     /// The fewest undelivered bytes since the backlog last moved.
     bytes_least: u64,

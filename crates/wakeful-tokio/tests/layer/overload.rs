@@ -123,24 +123,36 @@ fn a_worker_that_takes_batches_of_two_fifths_of_the_time_out_answers_all() {
     });
 }
 
+async fn a_frozen_caller_shows_no_overload(transport: Transport, thaws: bool) {
+    let mut scene = Scene::new(transport);
+    let (frozen, other) = (scene.caller("frozen").await, scene.caller("other").await);
+    frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
+    scene.ask(&frozen, 0, 100).await;
+    scene.answer_until_held().await;
+    scene.spend(50);
+    if thaws {
+        frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Running));
+        scene.handle(0).await;
+    }
+    scene.spend(30);
+    until(|| scene.requests.queued() == 0).await;
+    let shed = |scene: &Scene| scene.server.with(|engine| engine.snapshot().counters.requests_shed);
+    let before = shed(&scene);
+    scene.ask(&other, 1, 20).await;
+    scene.spend(30);
+    let mut batch = Vec::new();
+    scene.requests.recv_many(&mut batch, 100).await;
+    assert_eq!((batch.len(), shed(&scene)), (20, before));
+}
+
 #[test]
 fn the_requests_of_a_frozen_caller_show_no_overload() {
-    everywhere(async |transport| {
-        let mut scene = Scene::new(transport);
-        let (frozen, other) = (scene.caller("frozen").await, scene.caller("other").await);
-        frozen.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
-        scene.ask(&frozen, 0, 100).await;
-        scene.answer_until_held().await;
-        scene.spend(80);
-        until(|| scene.requests.queued() == 0).await;
-        let shed = |scene: &Scene| scene.server.with(|engine| engine.snapshot().counters.requests_shed);
-        let before = shed(&scene);
-        scene.ask(&other, 1, 20).await;
-        scene.spend(30);
-        let mut batch = Vec::new();
-        scene.requests.recv_many(&mut batch, 100).await;
-        assert_eq!((batch.len(), shed(&scene)), (20, before));
-    });
+    everywhere(async |transport| a_frozen_caller_shows_no_overload(transport, false).await);
+}
+
+#[test]
+fn the_requests_of_a_caller_that_has_thawed_show_no_overload() {
+    everywhere(async |transport| a_frozen_caller_shows_no_overload(transport, true).await);
 }
 
 #[test]
