@@ -168,10 +168,10 @@ fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
     let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
     let to = Target::Channel(&name);
     let mut calls = [s(3_600), Duration::from_millis(70)]
-        .map(|timeout| (Goal::Call { to, parts: &[], is_request: true, timeout: Some(timeout) }, None));
+        .map(|timeout| (Goal::Call { to, parts: &[b"."], is_request: true, timeout: Some(timeout) }, None));
     for (goal, ticket) in &mut calls {
         if queue.holds_back(&mut node.engine, *goal, ticket, &()).is_none() {
-            let error = node.engine.request(to, &[], s(1)).unwrap_err();
+            let error = node.engine.request(to, &[b"."], s(1)).unwrap_err();
             queue.refuse(&mut node.engine, *goal, ticket, &(), error);
         }
     }
@@ -191,8 +191,9 @@ fn the_calls_behind_an_accepted_one_no_longer_lack_a_route() {
     node.engine.connect(Client::new(channel(), rid("c")).server(at)).unwrap();
     let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
     let to = Target::Channel(&name);
-    let (goal, mut tickets) = (Goal::Call { to, parts: &[], is_request: false, timeout: None }, [None; 3]);
-    let no_route = node.engine.send(to, &[]).unwrap_err();
+    let (goal, mut tickets) =
+        (Goal::Call { to, parts: &[b"."], is_request: false, timeout: None }, [None; 3]);
+    let no_route = node.engine.send(to, &[b"."]).unwrap_err();
     queue.refuse(&mut node.engine, goal, &mut tickets[0], &(), no_route);
     for ticket in &mut tickets[1..] {
         assert_eq!(queue.holds_back(&mut node.engine, goal, ticket, &()), Some(no_route));
@@ -200,7 +201,7 @@ fn the_calls_behind_an_accepted_one_no_longer_lack_a_route() {
     until(&mut [&mut node, &mut server], "it is ready", |all| all[0].ready_peers() == 1);
     queue.follow(&mut node.engine, true);
     assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[0], &()), None);
-    node.engine.send(to, &[]).unwrap();
+    node.engine.send(to, &[b"."]).unwrap();
     queue.leave(&mut node.engine, tickets[0].unwrap(), true);
     assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[2], &()), Some(SendError::WouldBlock));
 }
