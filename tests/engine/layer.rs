@@ -159,15 +159,16 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
     }
 }
 
-#[test]
-fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
+/// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.
+fn wait_for_the_dials(timeout: Duration) -> Duration {
     let new = || Node::of(transport::direct().build().unwrap());
     let (mut node, mut server, (_listener, silent)) = (new(), new(), mute());
     let at = server.serve(Server::new(channel(), rid("s"), any()));
     node.engine.connect(Client::new(channel(), rid("c")).server(at).server(silent)).unwrap();
-    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
+    // The nodes' time is ahead of the clock, and no look may come first.
+    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(86_400), lets_pass: false }));
     let to = Target::Channel(&name);
-    let mut calls = [s(3_600), Duration::from_millis(70)]
+    let mut calls = [s(3_600), timeout]
         .map(|timeout| (Goal::Call { to, parts: &[b"."], is_request: true, timeout: Some(timeout) }, None));
     for (goal, ticket) in &mut calls {
         if queue.holds_back(&mut node.engine, *goal, ticket, &()).is_none() {
@@ -177,10 +178,15 @@ fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
     }
     until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
     queue.follow(&mut node.engine, true);
-    let due_at = queue.due_at(&node.engine).unwrap();
-    assert!(due_at <= node.now + Duration::from_millis(7));
-    let [_, (_, hasty)] = calls;
-    assert!(!queue.is_woken(hasty.unwrap()));
+    let [_, (_, second)] = calls;
+    assert!(!queue.is_woken(second.unwrap()));
+    queue.due_at(&node.engine).unwrap() - node.now
+}
+
+#[test]
+fn a_hasty_call_shortens_the_wait_for_the_dials_even_behind_a_patient_one() {
+    let waits = [s(3_600), Duration::from_millis(70)].map(wait_for_the_dials);
+    assert_eq!(waits, [100, 7].map(Duration::from_millis));
 }
 
 #[test]
