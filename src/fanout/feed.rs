@@ -22,6 +22,9 @@
 //! sequence numbers would show false gaps. Therefore only one is *active*. The others are *standbys*, whose records and counts are read
 //! and ignored. A standby takes over at its next envelope or beacon once the active connection has ended, or has been
 //! silent for 6 s.
+//!
+//! Ignoring is quicker than handling, so a standby would outrun a backlog, and could not bring it after a takeover.
+//! Therefore it *waits* at the first envelope that the active feed has not reached, for as long as that has unread input.
 
 mod catching_up;
 mod draining;
@@ -40,6 +43,7 @@ use super::gaps::{Novelty, Topics};
 use super::publisher_info::PublisherInfo;
 use super::subscription::{Path, RunIx, Settings, Subscription};
 use crate::clock::{WATCH_STEP, WatchTime};
+use crate::collections::slots::Key;
 use crate::wire::agreement::{Format, Numbering, Terms};
 use crate::wire::numbered::{self, ChangeId, Content, DroppedList, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
@@ -153,6 +157,10 @@ pub(crate) struct Feed<R> {
     drain: Option<Drain>,
     /// Whether its last envelope was ignored, because another feed is the active one.
     is_standby: bool,
+    /// Whether it is a standby that is not read until the active feed has gone on.
+    waits: bool,
+    /// The connections of the standbys that wait for this feed.
+    waiters: Vec<Key>,
     /// When the active feed was last heard, and how many records without a number this one has ignored since.
     ignored: (WatchTime, u64),
     /// Whether it has taken over, and no counts have shown yet what it ignored before.
@@ -181,6 +189,8 @@ impl<R: Record> Feed<R> {
             catch_up: None,
             drain: None,
             is_standby: false,
+            waits: false,
+            waiters: Vec::new(),
             lacks_counts: false,
             pause: None,
             conflation: settings.latest.map(|bound| Box::new(Conflation::new(bound))),
@@ -521,6 +531,26 @@ impl<R: Record> Feed<R> {
 
     pub(crate) fn stand_by(&mut self) {
         self.is_standby = true;
+    }
+
+    /// Returns whether an envelope has records that the active feed has not reached. Under `keep_latest`, no feed has a backlog.
+    pub(crate) fn is_ahead(&self, subscriber: &Subscription, content: Content<'_>) -> bool {
+        let Content::Records { topic, first, count } = content else { return false };
+        let has_reached = |run| subscriber.has_reached(run, topic, first + u64::from(count));
+        !self.keeps_latest() && !self.run.is_some_and(has_reached)
+    }
+
+    pub(crate) fn waits(&self) -> bool {
+        self.waits
+    }
+
+    pub(crate) fn set_waits(&mut self, waits: bool) {
+        self.waits = waits;
+    }
+
+    #[inline]
+    pub(crate) fn waiters(&mut self) -> &mut Vec<Key> {
+        &mut self.waiters
     }
 
     /// Notes an envelope that a standby ignores. No count could later reveal its records without a number, so it keeps

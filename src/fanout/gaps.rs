@@ -192,6 +192,10 @@ impl Topics {
         self.known.slot(index).is_some()
     }
 
+    pub(super) fn has_reached(&self, index: u32, count: u64) -> bool {
+        self.known.slot(index).is_some_and(|slot| self.known.get(slot).seen >= count)
+    }
+
     /// Adds a topic whose first record has arrived, behind `before` that have not. Those are a gap only if the topic
     /// `was_always_wanted`, and as far as they have followed its first count. A filter of `filter_bytes` matches it, if
     /// any does.

@@ -94,6 +94,10 @@ impl<T> Known<T> {
         self.slots.get(index)?.checked_sub(1).map(Slot)
     }
 
+    pub(super) fn get(&self, Slot(slot): Slot) -> &T {
+        &self.entries[slot as usize].value
+    }
+
     #[inline]
     pub(super) fn value(&mut self, Slot(slot): Slot) -> &mut T {
         &mut self.entries[slot as usize].value

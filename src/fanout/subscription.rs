@@ -221,6 +221,11 @@ impl Subscription {
         self.index_of(run).map(|at| self.runs[at].heard_at)
     }
 
+    /// Returns whether the first `count` records of a topic were delivered, reported or not wanted.
+    pub(super) fn has_reached(&self, run: u64, topic: u32, count: u64) -> bool {
+        self.index_of(run).is_some_and(|at| self.runs[at].topics.has_reached(topic, count))
+    }
+
     /// Notes the time of a pause, in which a feed was not read. That time is no silence of this feed.
     pub(super) fn excuse(&mut self, run: u64, path: Path, pause: Range<WatchTime>) {
         if let Some(run) = self.index_on(run, path).map(|RunIx(at)| &mut self.runs[at]) {

@@ -397,6 +397,11 @@ impl<R> Rotation<R> {
         self.peer(peer).is_some_and(|peer| self.sockets[peer.socket].is_paused() || peer.waits_for_room)
     }
 
+    /// Returns whether a dedicated socket may have unread input, or has held records.
+    pub(crate) fn has_input(&self, peer: AccountKey) -> bool {
+        self.peer(peer).is_some_and(|peer| self.sockets[peer.socket].readable || peer.hold.is_some())
+    }
+
     /// Returns how many entries of this peer are held.
     pub(crate) fn held_entries(&self, peer: AccountKey) -> usize {
         self.peer(peer).and_then(|peer| peer.hold.as_ref()).map_or(0, |hold| hold.len())

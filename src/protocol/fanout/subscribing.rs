@@ -124,6 +124,7 @@ pub(super) fn handle_envelope(
             Step::Deliver(batch) => return Some(batch),
             Step::Nothing => {}
             Step::Elect if standby::elect(core, index)? => continue,
+            Step::Elect if standby::wait_if_ahead(core, index, content).is_some() => {}
             // A standby ignores the envelope, but the active connection may have caught up meanwhile.
             Step::Elect => {
                 with_feed(core, index, |feed, cx| feed.note_ignored(cx, content));

@@ -8,6 +8,7 @@ use super::standby::orphaned_run;
 use super::subscribing::handle_envelope;
 use crate::fanout::{Batch, Feed, Record, sure};
 use crate::io::{Inbound, Reading, Received, SocketId};
+use crate::protocol::transfer::pressure;
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::connection::ending::End;
@@ -54,6 +55,7 @@ fn count_late(
 
 /// Notifies the host that a publisher is lost, if this is a connection to one that was ready.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
+    pressure::resume_standbys(core, index);
     let Some(connection) = core.table.get(index) else { return };
     let Some(feed) = connection.feed.as_ref().filter(|feed| feed.source().is_some()) else { return };
     let (account, topology) = (connection.account, connection.topology);

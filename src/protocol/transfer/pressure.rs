@@ -124,7 +124,7 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(Connection { feed: Some(feed), topology, check, is_paused, .. }) = table.get_mut(index) else {
         return false;
     };
-    if *is_paused || topologies.get(*topology).pressure == Pressure::Paused {
+    if *is_paused || feed.waits() || topologies.get(*topology).pressure == Pressure::Paused {
         rotation.stop_reading(key);
         let time_left =
             check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);
@@ -139,7 +139,20 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     if let Some(check) = check.filter(|_| pause.is_unwatched(moment.watched)) {
         liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
     }
+    resume_standbys(core, index);
     false
+}
+
+/// Lets the standbys that wait for a connection look again. Call this whenever it has had a share, has resumed or has ended.
+#[inline]
+pub(crate) fn resume_standbys(core: &mut Core, active: ConnectionIx) {
+    while let Some(key) = core.table.get_mut(active).and_then(|it| it.feed.as_mut()?.waiters().pop()) {
+        let Some(index) = core.table.find_key(key).map(|it| it.id.index()) else { continue };
+        if let Some(feed) = core.table.get_mut(index).and_then(|it| it.feed.as_mut()) {
+            feed.set_waits(false);
+            follow(core, index);
+        }
+    }
 }
 
 /// Pauses or resumes a socket in the rotation. Completion lanes are never paused.

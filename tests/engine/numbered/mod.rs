@@ -21,6 +21,7 @@ mod retained;
 mod retained_copies;
 mod retained_drains;
 mod sequences;
+mod standbys;
 mod stream_ends;
 mod wide_feeds;
 mod wire;
