@@ -74,3 +74,4 @@ pub(crate) use self::socket::{
 };
 pub(crate) use self::transport::Io;
 pub use backlog::Backlog;
+pub use system::forks;

@@ -81,6 +81,7 @@ pub(crate) struct Poller {
 
 impl Poller {
     pub(super) fn new(is_strict: bool, pending_set: &PendingSet) -> Result<Self, IoError> {
+        super::system::follow_forks();
         let poll = mio::Poll::new()?;
         let waker = mio::Waker::new(poll.registry(), WAKER)?;
         Ok(Self {

@@ -132,9 +132,13 @@ impl Stream {
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
     pub(super) fn watch(&mut self, poller: &mut Poller, token: Token, wants_room: bool) -> io::Result<()> {
-        if let Family::Tcp(stream) = &self.socket.family {
-            // On macOS this fails if the connection was refused already, which the poller reports.
-            let _ = stream.set_nodelay(true);
+        match &self.socket.family {
+            Family::Tcp(stream) => {
+                system::keep_from_children(stream);
+                // On macOS this fails if the connection was refused already, which the poller reports.
+                let _ = stream.set_nodelay(true);
+            }
+            Family::Unix(stream) => system::keep_from_children(stream),
         }
         #[cfg(target_vendor = "apple")]
         let _ = self.socket.as_ref().set_nosigpipe(true);

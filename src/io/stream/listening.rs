@@ -13,8 +13,8 @@ use crate::config::Network;
 use crate::endpoint::BindEndpoint;
 use crate::io::error::IoError;
 use crate::io::ipc::{self, Binding, UnixListener};
-use crate::io::network;
 use crate::io::platform::EXHAUSTED;
+use crate::io::{network, system};
 
 #[derive(Debug)]
 pub(crate) enum ListeningSocket {
@@ -40,6 +40,7 @@ impl ListeningSocket {
     /// Listens at a port. Returns the address that it got.
     pub(in crate::io) fn at_port(at: SocketAddr, network: &Network) -> io::Result<(Self, SocketAddr)> {
         let listener = network::listen(at, network)?;
+        system::keep_from_children(&listener);
         let bound = listener.local_addr()?;
         Ok((Self::Tcp(listener), bound))
     }
@@ -57,6 +58,7 @@ impl ListeningSocket {
         let mut binding = Binding::prepare(endpoint)?;
         let bound = binding.endpoint.clone();
         let listener = ipc::listen(path_of(bound.as_str()))?;
+        system::keep_from_children(&listener);
         binding.note_bound();
         Ok((Self::Unix(binding, listener), bound))
     }

@@ -3,9 +3,13 @@
 
 #![allow(unsafe_code)]
 
+#[cfg_attr(not(target_os = "linux"), path = "no_fork.rs")]
+mod fork;
 #[cfg_attr(not(target_os = "linux"), path = "no_memory.rs")]
 mod memory;
 
+pub use self::fork::forks;
+pub(super) use self::fork::{follow_forks, keep_from_children};
 pub(super) use self::memory::{Mapping, SealedFile};
 #[cfg(unix)]
 pub(super) use self::unix::*;

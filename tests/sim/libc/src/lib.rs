@@ -81,3 +81,21 @@ pub unsafe fn fcntl(_: c_int, _: c_int, least: c_int) -> c_int {
 pub unsafe fn close(_: c_int) -> c_int {
     0
 }
+
+/// Fails, because no simulated process forks.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn fstat(_: c_int, _: *mut stat) -> c_int {
+    -1
+}
+
+/// Has no effect.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn pthread_atfork(_: Option<()>, _: Option<()>, _: Option<extern "C" fn()>) -> c_int {
+    0
+}
