@@ -217,7 +217,7 @@ fn one_line(error: &clap::Error) -> String {
 fn pass_on_signal(outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
     if let (Err(error), Some(signal)) = (&outcome, signals::caught()) {
         output::say!("error: {error}");
-        signal_hook::low_level::emulate_default_handler(signal)?;
+        signals::die_from(signal)?;
     }
     outcome
 }

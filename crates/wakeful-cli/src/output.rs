@@ -70,6 +70,16 @@ pub fn await_reader() {
     }
 }
 
+/// Fails as the next write would, if the reader of a pipe or a socket has gone.
+pub fn check_reader() -> Result<(), Failed> {
+    static CAN_LEAVE: LazyLock<bool> =
+        LazyLock::new(|| is_of_type(FileType::Fifo) || is_of_type(FileType::Socket));
+    let output = io::stdout();
+    let mut polled = [PollFd::new(&output, PollFlags::empty())];
+    let has_gone = *CAN_LEAVE && poll(&mut polled, Some(&Timespec::default())) == Ok(1);
+    if has_gone { Err(Failed::Closed) } else { Ok(()) }
+}
+
 fn is_of_type(kind: FileType) -> bool {
     fstat(io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == kind)
 }
@@ -99,6 +109,12 @@ macro_rules! say {
 }
 pub(crate) use say;
 
+/// Returns what a pipe takes in one piece. It ends with a line if it can, because other processes may write to the same pipe.
+fn next_piece(bytes: &[u8]) -> &[u8] {
+    let Some(most) = bytes.get(..PIPE_BYTES) else { return bytes };
+    most.iter().rposition(|byte| *byte == b'\n').map_or(most, |end| &most[..=end])
+}
+
 fn write(
     to: BorrowedFd<'_>,
     is_file: bool,
@@ -112,7 +128,7 @@ fn write(
         } else {
             match poll(&mut [PollFd::new(&to, PollFlags::OUT)], Some(&LOOK_EVERY)) {
                 Ok(0) | Err(Errno::INTR) => Ok(0),
-                _ => rustix::io::write(to, &bytes[..bytes.len().min(PIPE_BYTES)]),
+                _ => rustix::io::write(to, next_piece(bytes)),
             }
         };
         match written.map_err(io::Error::from) {

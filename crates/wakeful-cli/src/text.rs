@@ -19,3 +19,16 @@ pub fn printable(text: &str) -> String {
 pub fn printable_lines(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace(|char| is_unsafe(char) && !matches!(char, '\n' | '\t'), "·")
 }
+
+/// Appends each part with `end` behind it. A terminal gets them printable, and a pipe or a file gets every byte.
+pub fn append_parts(out: &mut Vec<u8>, parts: &[&[u8]], end: &[u8], is_terminal: bool) {
+    let start = out.len();
+    for part in parts {
+        out.extend_from_slice(part);
+        out.extend_from_slice(end);
+    }
+    if is_terminal {
+        let shown = printable_lines(&out[start..]);
+        out.splice(start.., shown.into_bytes());
+    }
+}

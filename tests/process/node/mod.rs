@@ -21,6 +21,7 @@ mod output;
 pub mod process;
 mod publish;
 mod slow_link;
+mod stopping;
 mod tls;
 
 use std::thread::sleep;

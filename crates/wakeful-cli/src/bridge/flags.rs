@@ -24,7 +24,10 @@ const PUBLISHED_RECORDS_MAX: u32 = 10_000;
 #[derive(Args)]
 #[command(group = ArgGroup::new("direction").args(["from", "to"]).required(true))]
 #[command(group = ArgGroup::new("plain").args(["plain_bind", "plain_connect"]).required(true))]
-#[command(mut_arg("drain", |flag| flag.default_value("10")))]
+#[command(mut_arg("drain", |flag| {
+    let help = "At SIGTERM or SIGINT, and after --for, finish the accepted work for at most this long. A second signal stops at once";
+    flag.default_value("10").help(help)
+}))]
 #[command(mut_arg("flood", |flag| flag.hide(true)), mut_arg("slow", |flag| flag.hide(true)), mut_arg("quiet", |flag| flag.hide(true)))]
 pub struct Flags {
     /// The type of the plain sockets that send to wakeful.
@@ -284,6 +287,8 @@ impl Flags {
             }
             (None, None) if is_fanout => Role::Subscriber(SubscriberFlags {
                 once: false,
+                count: None,
+                raw: false,
                 channel,
                 connect,
                 subscribe,

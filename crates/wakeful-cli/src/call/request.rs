@@ -12,9 +12,10 @@ use crate::call::caller::{Caller, NoReply, ended, is_shutting_down};
 use crate::call::flags::{DialFlags, ResponderFlags};
 use crate::call::records::{Next, PayloadFlags, Records};
 use crate::errors::{is_temporary, usage};
-use crate::lines::{self, objects::Parts};
+use crate::lines::json::Object;
+use crate::lines::records::copies_for_line;
 use crate::output::{self, Failed};
-use crate::text::printable_lines;
+use crate::text::append_parts;
 
 /// A peer may decline as `ShuttingDown` and go on serving. It must not get the same request in a tight loop.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
@@ -97,12 +98,15 @@ impl Open<'_> {
     }
 
     fn written(&self, parts: &[&[u8]]) -> Vec<u8> {
+        let mut out = Vec::new();
         if self.flags.json {
-            return lines::written(&Parts::of(parts)).into_bytes();
+            let mut line = Object::begin(&mut out);
+            line.texts("parts", parts);
+            line.end();
+        } else {
+            append_parts(&mut out, parts, if self.flags.raw { b"" } else { b"\n" }, self.is_terminal);
         }
-        let end: &[u8] = if self.flags.raw { b"" } else { b"\n" };
-        let bytes = parts.iter().flat_map(|part| [*part, end]).collect::<Vec<_>>().concat();
-        if self.is_terminal { printable_lines(&bytes).into_bytes() } else { bytes }
+        out
     }
 
     fn next_end(&mut self) -> Option<Result<Vec<u8>, NoReply>> {
@@ -120,7 +124,7 @@ pub fn run(flags: &Flags) -> Outcome {
     let mut records = Records::open(&flags.payload)?;
     let mut caller = Caller::dial(flags.responder.remote(), &flags.dial)?;
     let is_terminal = io::stdout().is_terminal();
-    caller.copies = if flags.json || is_terminal { lines::copies_for_line } else { |_| 1 };
+    caller.copies = if flags.json || is_terminal { copies_for_line } else { |_| 1 };
     let mut open = Open {
         flags,
         is_terminal,

@@ -233,6 +233,14 @@ pub struct SubscriberFlags {
     /// The publishers need the direct transport, and no --classic. The command fails if one of them is not ready within 10 s.
     #[arg(long)]
     pub once: bool,
+    /// Exit after this many records. The command fails if it is stopped before, as by --for.
+    #[arg(long, value_name = "N", conflicts_with = "once", value_parser = clap::value_parser!(u64).range(1..))]
+    pub count: Option<u64>,
+    /// Print only the payloads, each part as a line, and report gaps on standard error.
+    ///
+    /// On a terminal, control characters appear as dots. A record without parts, as a plain PUB socket may send it, is printed as its topic.
+    #[arg(long, conflicts_with_all = ["quiet", "report"])]
+    pub raw: bool,
     #[command(flatten)]
     pub numbering: NumberingFlags,
     #[command(flatten)]
@@ -306,8 +314,9 @@ pub struct CommonFlags {
     #[arg(long = "for", value_name = "SECONDS", value_parser = time::seconds)]
     pub seconds: Option<Duration>,
     /// At SIGTERM or SIGINT, and after --for, finish the accepted work for at most this long. A second signal stops at once.
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = time::seconds_or_zero)]
-    pub drain: Duration,
+    /// Without this flag, only SIGTERM drains, for at most 8 s.
+    #[arg(long, value_name = "SECONDS", value_parser = time::seconds_or_zero)]
+    pub drain: Option<Duration>,
     /// Read the files of TLS, the secret and the allow list again when they change. SIGHUP always does that.
     #[arg(long)]
     pub watch_files: bool,

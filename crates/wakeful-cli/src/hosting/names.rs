@@ -89,7 +89,7 @@ fn first_answers(
     let (mut answers, mut limit) = (HashMap::new(), limit.unwrap_or(Duration::MAX));
     loop {
         let left = limit.saturating_sub(begun.elapsed());
-        let goes_on = !left.is_zero() && signals::caught().is_none() && !signals::wants_drain();
+        let goes_on = !left.is_zero() && signals::caught().is_none() && signals::wanted_drain().is_none();
         let (answer, text) = match receiver.recv_timeout(left.min(STRAGGLERS)) {
             Ok(found) => found,
             Err(RecvTimeoutError::Timeout) if goes_on => continue,

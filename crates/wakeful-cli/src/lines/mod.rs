@@ -1,22 +1,31 @@
 //! The JSON lines that a node writes and `watch` reads. The form of a line is a contract.
 
 pub mod counts;
+pub mod json;
 pub mod objects;
+pub mod records;
 #[cfg(test)]
 mod tests;
 pub mod words;
 
-use std::fmt::Write;
+use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wakeful::{Completion, Event, Peer, PublisherInfo, Session};
+use wakeful::{Peer, PublisherInfo, Session};
 
-use crate::output;
-use crate::text::{is_unsafe, printable};
+use crate::output::{self, say};
+use crate::text::{append_parts, printable};
 use counts::Counts;
-use objects::{Certificate, Parts, Payload, Rid, Snapshot, Topic, Upgrade, ms};
+use objects::{Certificate, Rid, Snapshot, Topic, Upgrade, ms};
+use records::{Record, Sender};
+
+/// The lines of records are written when so many bytes wait, or else at the end of the turn. That mostly fits one page of a pipe.
+/// With more, a slow reader would keep the node from its turns for longer.
+const WAITING_BYTES_MAX: usize = 3 << 10;
+/// The memory of a longer line is freed.
+const KEPT_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -29,18 +38,12 @@ pub enum Line<'a> {
     Missed { asks: u8 },
     Lost { reason: String },
     Disconnected { reason: String, unhandled: u64 },
-    Message { channel: Option<&'a str>, #[serde(flatten)] parts: Parts },
-    Request { channel: Option<&'a str>, #[serde(flatten)] parts: Parts },
-    Completed { outcome: String, #[serde(flatten)] parts: Parts },
     Refused { reason: String, attempt: u32 },
     Denied { keys_refused: u64, secrets_refused: u64, tls_failures: u64 },
     PublisherReady { #[serde(flatten)] tls: Option<Certificate> },
     PublisherLost { reason: String },
-    Published { #[serde(flatten)] topic: Topic, #[serde(flatten)] parts: Parts, #[serde(skip_serializing_if = "Option::is_none")] number: Option<u64> },
     Gap { #[serde(flatten)] topic: Topic, missed: u64 },
     SessionOpened { #[serde(flatten)] tls: Option<Certificate>, #[serde(flatten)] upgrade: Option<Upgrade> },
-    SessionMessage(Payload),
-    SessionRequest(Payload),
     SessionClosed { reason: &'a str, text: &'a str },
     Names { notice: &'a str, text: String },
     Registry { notice: &'a str, text: String },
@@ -65,18 +68,106 @@ enum About<'a> {
     Session { topology: &'a str, name: &'a str, remote: String },
 }
 
-/// Writes to standard output: one JSON object per line, at once.
+/// What the output shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    All,
+    NoRecords,
+    /// Only the parts of published records. A terminal gets them printable.
+    Payloads {
+        is_terminal: bool,
+    },
+}
+
+impl Form {
+    pub fn payloads() -> Self {
+        Self::Payloads { is_terminal: io::stdout().is_terminal() }
+    }
+}
+
+/// Writes to standard output: one JSON object per line. Those of records wait for the end of the turn, and the others leave at once.
 pub struct Lines {
     /// The kind of topology that the node belongs to.
     pub topology: &'static str,
     pub began: Instant,
-    /// Whether records get no lines.
-    pub is_quiet: bool,
+    pub form: Form,
     /// Why standard output takes no more lines.
     pub failure: Option<output::Failed>,
+    waiting: Vec<u8>,
+    /// Whether this turn has answered a request.
+    has_answered: bool,
 }
 
 impl Lines {
+    pub fn new(topology: &'static str, form: Form) -> Self {
+        Self {
+            topology,
+            began: Instant::now(),
+            form,
+            failure: None,
+            waiting: Vec::new(),
+            has_answered: false,
+        }
+    }
+
+    /// Adds the line of a record, if records get any.
+    pub fn record(&mut self, record: Record<'_>) {
+        if self.form == Form::All {
+            record.append_to(&mut self.waiting, ms(self.began.elapsed()), self.topology);
+            self.flush_if_full();
+        }
+    }
+
+    /// Adds a published record. One of a plain socket may have only a single frame, which is then its payload.
+    pub fn published(&mut self, source: &PublisherInfo, topic: &[u8], parts: &[&[u8]], number: Option<u64>) {
+        if let Form::Payloads { is_terminal } = self.form {
+            let only = [topic];
+            append_parts(&mut self.waiting, if parts.is_empty() { &only } else { parts }, b"\n", is_terminal);
+            return self.flush_if_full();
+        }
+        let from = Sender { name: source.channel().as_str(), rid: source.rid() };
+        self.record(Record::Published { from, endpoint: source.endpoint().as_str(), topic, number, parts });
+    }
+
+    pub fn gap(&mut self, source: &PublisherInfo, topic: &[u8], missed: u64) {
+        if matches!(self.form, Form::Payloads { .. }) {
+            self.flush();
+            say!(
+                "gap: {missed} missed in the topic \"{}\" from {}",
+                String::from_utf8_lossy(topic),
+                source.endpoint()
+            );
+        } else {
+            self.publisher(source, Line::Gap { topic: Topic::of(topic), missed });
+        }
+    }
+
+    fn flush_if_full(&mut self) {
+        if self.waiting.len() >= WAITING_BYTES_MAX {
+            self.flush();
+        }
+    }
+
+    /// Writes the line of a turn's first request, so that a caller which has its reply finds that line. In a burst, lines share writes.
+    pub fn flush_before_answer(&mut self) {
+        if !std::mem::replace(&mut self.has_answered, true) {
+            self.flush();
+        }
+    }
+
+    pub fn end_turn(&mut self) {
+        self.has_answered = false;
+        self.flush();
+    }
+
+    pub fn flush(&mut self) {
+        if self.failure.is_none() {
+            self.failure = output::print(&self.waiting).err();
+        }
+        self.waiting.clear();
+        self.waiting.shrink_to(KEPT_BYTES_MAX);
+    }
+
     pub fn print(&mut self, line: Line<'_>) {
         self.write(None, line);
     }
@@ -103,12 +194,9 @@ impl Lines {
     }
 
     fn write(&mut self, about: Option<About<'_>>, line: Line<'_>) {
-        // A quiet host does not even build the lines of the other records.
-        let is_record =
-            matches!(line, Line::Completed { .. } | Line::SessionMessage(_) | Line::SessionRequest(_));
-        if self.failure.is_none() && !(self.is_quiet && is_record) {
-            let stamped = Stamped { at_ms: ms(self.began.elapsed()), about, line };
-            self.failure = output::print(written(&stamped).as_bytes()).err();
+        if !matches!(self.form, Form::Payloads { .. }) {
+            Stamped { at_ms: ms(self.began.elapsed()), about, line }.append_to(&mut self.waiting);
+            self.flush();
         }
     }
 }
@@ -117,39 +205,11 @@ impl Lines {
 #[rustfmt::skip]
 struct Stamped<'a> { at_ms: u64, #[serde(flatten)] about: Option<About<'a>>, #[serde(flatten)] line: Line<'a> }
 
-/// Returns how many copies of the event's record it can take to build its line. Four texts exist at once, and one of them grows by doubling.
-pub fn copies_for_line(event: &Event<'_>) -> usize {
-    let (Event::Message { parts, .. }
-    | Event::Request { parts, .. }
-    | Event::Published { parts, .. }
-    | Event::Completed { outcome: Completion::Reply(parts), .. }) = event
-    else {
-        return 0;
-    };
-    let escaped_bytes = |byte: &u8| match byte {
-        b'"' | b'\\' | b'\n' => 2,
-        b' '..=b'~' => 1,
-        0x80.. => 3,
-        _ => 6,
-    };
-    let bytes: usize = parts.iter().map(<[u8]>::len).sum();
-    let text_bytes: usize = parts.iter().flatten().map(escaped_bytes).sum();
-    let base64_bytes = if parts.iter().all(|part| str::from_utf8(part).is_ok()) { 0 } else { bytes / 3 * 4 };
-    (5 * (text_bytes + base64_bytes)).div_ceil(bytes.max(1))
-}
-
-/// Returns the value as a line with sorted keys. JSON itself escapes only the characters below U+0020.
-pub fn written(value: &impl Serialize) -> String {
-    let text = json!(value).to_string();
-    let (mut line, mut done) = (String::with_capacity(text.len() + 1), 0);
-    for (at, found) in text.match_indices(is_unsafe) {
-        line.push_str(&text[done..at]);
-        for unit in found.encode_utf16() {
-            let _ = write!(line, "\\u{unit:04x}");
-        }
-        done = at + found.len();
+impl Stamped<'_> {
+    /// A `Value` sorts the keys.
+    fn append_to(&self, out: &mut Vec<u8>) {
+        json::append(out, &json!(self));
     }
-    line + &text[done..] + "\n"
 }
 
 /// What `watch` takes from a line of any version.

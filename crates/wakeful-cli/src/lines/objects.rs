@@ -112,15 +112,6 @@ objects! {
     Topic(it: &[u8]) [] {
         topic: String = text(it), #[serde(skip_serializing_if = "Option::is_none")] topic_base64: Option<String> = exact(it),
     }
-    Payload(it: wakeful::Packet<'_>) [] {
-        packet: String = it.name().into(), payload: String = text(it.payload()),
-        #[serde(skip_serializing_if = "Option::is_none")] payload_base64: Option<String> = exact(it.payload()),
-    }
-    Parts(it: &[&[u8]]) [] {
-        parts: Vec<String> = all(it, |part| text(part)),
-        #[serde(skip_serializing_if = "Option::is_none")]
-        parts_base64: Option<Vec<String>> = it.iter().find_map(|part| exact(part)).map(|_| all(it, |part| BASE64_STANDARD.encode(part))),
-    }
 }
 
 pub const CLIENT_SERVER: &str = "ClientServer";

@@ -2,9 +2,40 @@ use wakeful::{Failure, LostReason, Packet, RejectReason, Silence, TlsFailure, Un
 
 use super::words::{capital, failed, lost};
 use super::*;
+use crate::text::is_unsafe;
 
 fn bytes(about: Option<About<'_>>, line: Line<'_>) -> String {
-    written(&Stamped { at_ms: 5, about, line })
+    let mut out = Vec::new();
+    Stamped { at_ms: 5, about, line }.append_to(&mut out);
+    String::from_utf8(out).unwrap()
+}
+
+fn written(value: &impl Serialize) -> String {
+    let mut out = Vec::new();
+    json::append(&mut out, value);
+    String::from_utf8(out).unwrap()
+}
+
+/// Scripts parse these texts.
+#[test]
+#[rustfmt::skip]
+fn the_line_of_each_kind_of_record_has_exactly_these_bytes() {
+    let (rid, odd_rid) = (wakeful::Rid::new(b"a").unwrap(), wakeful::Rid::new(b"\xff").unwrap());
+    let packet = |event, payload| Record::Packet { event, name: "n", remote: "127.0.0.1:1".parse().unwrap(), packet: Packet::new("p", payload) };
+    let from = |rid| Sender { name: "n", rid };
+    for (record, expected) in [
+        (Record::Call { event: "message", from: from(Some(&rid)), channel: None, parts: &["é\"\\\n\0\u{9b}\u{e0041}".as_bytes()] }, r#""channel":null,"event":"message","name":"n","parts":["é\"\\\n\u0000\u009b\udb40\udc41"],"rid":"a","topology":"T""#),
+        (Record::Call { event: "request", from: from(Some(&rid)), channel: Some("c"), parts: &[b"a", b"\xff"] }, r#""channel":"c","event":"request","name":"n","parts":["a","�"],"parts_base64":["YQ==","/w=="],"rid":"a","topology":"T""#),
+        (Record::Completed { outcome: "Why", parts: &[] }, r#""event":"completed","outcome":"Why","parts":[]"#),
+        (Record::Published { from: from(None), endpoint: "e", topic: b"t", number: None, parts: &[b""] }, r#""endpoint":"e","event":"published","name":"n","parts":[""],"rid":null,"topic":"t","topology":"T""#),
+        (Record::Published { from: from(Some(&odd_rid)), endpoint: "e", topic: b"\xff", number: Some(7), parts: &[b"\x7f"] }, r#""endpoint":"e","event":"published","name":"n","number":7,"parts":["\u007f"],"rid":"�","rid_base64":"/w==","topic":"�","topic_base64":"/w==","topology":"T""#),
+        (packet("session_message", b"hi"), r#""event":"session_message","name":"n","packet":"p","payload":"hi","remote":"127.0.0.1:1","topology":"T""#),
+        (packet("session_request", b"\xff"), r#""event":"session_request","name":"n","packet":"p","payload":"�","payload_base64":"/w==","remote":"127.0.0.1:1","topology":"T""#),
+    ] {
+        let mut line = Vec::new();
+        record.append_to(&mut line, 5, "T");
+        assert_eq!(String::from_utf8(line).unwrap(), format!("{{\"at_ms\":5,{expected}}}\n"));
+    }
 }
 
 /// Scripts parse these texts.
@@ -25,19 +56,13 @@ fn each_kind_of_line_has_exactly_these_bytes() {
         (peer(b"a"), Line::State { state: "draining".into() }, r#""event":"state","name":"n","rid":"a","state":"draining","topology":"T""#),
         (peer(b"a"), Line::Lost { reason: why() }, r#""event":"lost","name":"n","reason":"Why","rid":"a","topology":"T""#),
         (peer(b"a"), Line::Disconnected { reason: why(), unhandled: 2 }, r#""event":"disconnected","name":"n","reason":"Why","rid":"a","topology":"T","unhandled":2"#),
-        (peer(b"a"), Line::Message { channel: None, parts: Parts::of(&["é\"\\\n\0\u{9b}\u{e0041}".as_bytes()]) }, r#""channel":null,"event":"message","name":"n","parts":["é\"\\\n\u0000\u009b\udb40\udc41"],"rid":"a","topology":"T""#),
-        (peer(b"a"), Line::Request { channel: Some("c"), parts: Parts::of(&[b"a", b"\xff"]) }, r#""channel":"c","event":"request","name":"n","parts":["a","�"],"parts_base64":["YQ==","/w=="],"rid":"a","topology":"T""#),
-        (None, Line::Completed { outcome: why(), parts: Parts::default() }, r#""event":"completed","outcome":"Why","parts":[]"#),
         (at(b""), Line::Refused { reason: why(), attempt: 1 }, r#""attempt":1,"endpoint":"e","event":"refused","name":"n","reason":"Why","rid":null,"topology":"T""#),
         (None, Line::Denied { keys_refused: 1, secrets_refused: 2, tls_failures: 3 }, r#""event":"denied","keys_refused":1,"secrets_refused":2,"tls_failures":3"#),
         (at(b""), Line::PublisherReady { tls: tls() }, r#""endpoint":"e","event":"publisher_ready","name":"n","rid":null,"tls_names":["x"],"topology":"T""#),
         (at(b""), Line::PublisherLost { reason: why() }, r#""endpoint":"e","event":"publisher_lost","name":"n","reason":"Why","rid":null,"topology":"T""#),
-        (at(b""), Line::Published { topic: Topic::of(b"t"), parts: Parts::of(&[b""]), number: None }, r#""endpoint":"e","event":"published","name":"n","parts":[""],"rid":null,"topic":"t","topology":"T""#),
         (at(b""), Line::Gap { topic: Topic::of(b"\xff"), missed: 9 }, r#""endpoint":"e","event":"gap","missed":9,"name":"n","rid":null,"topic":"�","topic_base64":"/w==","topology":"T""#),
         (session(), Line::SessionOpened { tls: None, upgrade: None }, r#""event":"session_opened","name":"n","remote":"r","topology":"T""#),
         (session(), Line::SessionOpened { tls: tls(), upgrade }, r#""event":"session_opened","name":"n","origin":null,"path":"/","remote":"r","tls_names":["x"],"topology":"T""#),
-        (session(), Line::SessionMessage(Payload::of(Packet::new("p", b"hi"))), r#""event":"session_message","name":"n","packet":"p","payload":"hi","remote":"r","topology":"T""#),
-        (session(), Line::SessionRequest(Payload::of(Packet::new("p", b"\xff"))), r#""event":"session_request","name":"n","packet":"p","payload":"�","payload_base64":"/w==","remote":"r","topology":"T""#),
         (session(), Line::SessionClosed { reason: "why", text: "" }, r#""event":"session_closed","name":"n","reason":"why","remote":"r","text":"","topology":"T""#),
         (None, Line::Names { notice: "resolved", text: why() }, r#""event":"names","notice":"resolved","text":"Why""#),
         (None, Line::Registry { notice: "denied", text: why() }, r#""event":"registry","notice":"denied","text":"Why""#),
@@ -95,4 +120,15 @@ fn every_character_comes_back_from_a_line_that_has_no_unsafe_one() {
     let line = written(&all);
     assert!(!line.strip_suffix('\n').unwrap().contains(is_unsafe));
     assert_eq!(serde_json::from_str::<Value>(&line).unwrap(), all);
+}
+
+#[test]
+fn each_byte_of_a_record_is_written_as_in_any_other_line() {
+    for byte in 0..0x80 {
+        let mut out = Vec::new();
+        let mut line = json::Object::begin(&mut out);
+        line.text("text", Some([b'a', byte]));
+        line.end();
+        assert_eq!(out, written(&json!({ "text": format!("a{}", char::from(byte)) })).as_bytes());
+    }
 }

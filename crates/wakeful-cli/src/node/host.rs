@@ -4,8 +4,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Completion, DeclineReason, Endpoint, Engine, Event, Failure, Host, MeshName, Outbox, Parts,
-    Pressure, RejectReason, SendError, SessionEvent, Target,
+    ChannelName, Completion, Confirmation, DeclineReason, Endpoint, Engine, Event, Failure, Host, MeshName,
+    Outbox, Peer, Pressure, RejectReason, SendError, SessionEvent, Target,
 };
 
 use crate::bridge::Bridge;
@@ -13,10 +13,12 @@ use crate::hosting::answers::Answers;
 use crate::hosting::flags::{CommonFlags, Publication};
 use crate::hosting::pace::Pace;
 use crate::hosting::registry::Registry;
-use crate::lines::objects::{self, Certificate, FANOUT, Snapshot, Topic, ms};
+use crate::lines::objects::{Certificate, FANOUT, Snapshot, ms};
+use crate::lines::records::{Record, Sender, copies_for_line};
 use crate::lines::words::{capital, failed, lost};
-use crate::lines::{Line, Lines, copies_for_line};
+use crate::lines::{Form, Line, Lines};
 use crate::logger::with_flags;
+use crate::node::ending::Stop;
 use crate::node::files::Files;
 use crate::node::once::Once;
 use crate::node::sessions::Sessions;
@@ -42,6 +44,11 @@ pub struct Node {
     answers: Answers,
     sessions: Sessions,
     pub once: Option<Once>,
+    /// How many published records `--count` still wants.
+    pub records_left: Option<u64>,
+    /// The messages whose lines wait for the end of the turn. The engine must not confirm what no line shows.
+    unprinted: Vec<Confirmation>,
+    pub stop: Option<Stop>,
     pub tls: TlsFlags,
     pub files: Files,
     /// It takes all records, if the node has one.
@@ -136,7 +143,7 @@ impl Sends {
 impl Node {
     pub fn new(topology: &'static str, common: &CommonFlags) -> Self {
         Self {
-            lines: Lines { topology, began: Instant::now(), is_quiet: common.quiet, failure: None },
+            lines: Lines::new(topology, if common.quiet { Form::NoRecords } else { Form::All }),
             echo: false,
             registry: Registry::default(),
             slow: common.slow,
@@ -148,6 +155,9 @@ impl Node {
             bridge: None,
             sessions: Sessions::default(),
             once: None,
+            records_left: None,
+            unprinted: Vec::new(),
+            stop: None,
             tls: common.connection.tls.clone(),
         }
     }
@@ -195,22 +205,43 @@ impl Node {
         }
     }
 
-    /// Takes the time of `--slow` for a record. Returns its parts, if the record gets a line.
-    fn take(&self, parts: Parts<'_>) -> Option<objects::Parts> {
-        thread::sleep(self.slow);
-        (!self.lines.is_quiet).then(|| objects::Parts::of(&parts.slices()))
+    /// Writes the lines that wait, and confirms their messages.
+    pub fn end_turn(&mut self, outbox: &mut Outbox<'_>) {
+        self.lines.end_turn();
+        for message in self.unprinted.drain(..) {
+            if self.lines.failure.is_none() {
+                outbox.confirm(message);
+            } else {
+                outbox.confirm_discarded(message);
+            }
+        }
     }
 
-    fn completed(&mut self, outcome: Completion<'_>) {
-        let none = Some(objects::Parts::default());
-        let (outcome, parts) = match outcome {
-            Completion::Reply(parts) => ("Reply".to_owned(), self.take(parts)),
-            Completion::Declined(kind) => (kind.to_string(), none),
-            Completion::Unanswered(why) => (capital(why.name()), none),
-            _ => ("Unknown".to_owned(), none),
+    /// Takes the time of `--slow` for a record.
+    fn work(&mut self, outbox: &mut Outbox<'_>) {
+        if !self.slow.is_zero() {
+            self.end_turn(outbox);
+            thread::sleep(self.slow);
+        }
+    }
+
+    fn completed(&mut self, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
+        let outcome = match outcome {
+            Completion::Reply(parts) => {
+                self.work(outbox);
+                let parts = parts.slices();
+                return self.lines.record(Record::Completed { outcome: "Reply", parts: &parts });
+            }
+            Completion::Declined(kind) => kind.to_string(),
+            Completion::Unanswered(why) => capital(why.name()),
+            _ => "Unknown".to_owned(),
         };
-        let Some(parts) = parts else { return };
-        self.lines.print(Line::Completed { outcome, parts });
+        self.lines.record(Record::Completed { outcome: &outcome, parts: &[] });
+    }
+
+    fn print_call(&mut self, event: &'static str, peer: &Peer, channel: Option<&str>, parts: &[&[u8]]) {
+        let from = Sender { name: peer.topology().as_str(), rid: Some(peer.rid()) };
+        self.lines.record(Record::Call { event, from, channel, parts });
     }
 
     fn handle(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
@@ -233,44 +264,48 @@ impl Node {
                 advise(endpoint, failure, lines.topology == FANOUT);
             }
             Event::Message { peer, channel, parts, .. } => {
-                let Some(parts) = self.take(parts) else { return };
-                self.lines.peer(peer, Line::Message { channel, parts });
+                self.work(outbox);
+                if self.lines.form == Form::All {
+                    self.unprinted.extend(outbox.defer_confirmation(peer.connection()));
+                }
+                self.print_call("message", peer, channel, &parts.slices());
             }
             Event::Request { peer, channel, parts, token, .. } => {
-                if let Some(parts) = self.take(parts) {
-                    self.lines.peer(peer, Line::Request { channel, parts });
-                }
                 let parts = parts.slices();
+                self.work(outbox);
+                self.print_call("request", peer, channel, &parts);
+                self.lines.flush_before_answer();
                 let answer = if self.echo { Ok(&parts[..]) } else { Err(DeclineReason::NotConfigured) };
                 self.answers.give(peer.connection(), token.claim(), answer, outbox);
             }
-            Event::Completed { outcome, .. } => self.completed(outcome),
+            Event::Completed { outcome, .. } => self.completed(outcome, outbox),
             Event::PublisherReady { publisher } => {
                 lines.publisher(publisher, Line::PublisherReady { tls: tls(publisher.certificate()) });
             }
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher(publisher, Line::PublisherLost { reason: lost(reason) });
             }
+            Event::Published { .. } | Event::Gap { .. } if self.records_left == Some(0) => {}
             Event::Published { publisher, topic, parts, sequence, .. } => {
-                let Some(parts) = self.take(parts) else { return };
-                let number = sequence.map(|it| it.number);
-                self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts, number });
-                if publisher.keeps_latest() {
+                self.work(outbox);
+                self.lines.published(publisher, topic, &parts.slices(), sequence.map(|it| it.number));
+                self.records_left = self.records_left.map(|left| left - 1);
+                self.is_done |= self.records_left == Some(0);
+                if publisher.keeps_latest() && self.lines.form != Form::NoRecords {
+                    self.lines.flush();
                     output::await_reader();
                 }
             }
-            Event::Gap { publisher, topic, missed, .. } => {
-                lines.publisher(publisher, Line::Gap { topic: Topic::of(topic), missed });
-            }
+            Event::Gap { publisher, topic, missed, .. } => lines.gap(publisher, topic, missed),
             Event::Session(event) => {
                 if matches!(event, SessionEvent::Message { .. } | SessionEvent::Request { .. }) {
-                    thread::sleep(self.slow);
+                    self.work(outbox);
                 }
-                self.sessions.on_event(event.into(), self.echo, lines, outbox);
+                self.sessions.on_event(event.into(), self.echo, &mut self.lines, outbox);
             }
             Event::Stalled { unwatched } => lines.print(Line::Stall { unwatched_ms: ms(unwatched) }),
             Event::Stopped { unfinished, is_complete, .. } => {
-                self.is_done = true;
+                (self.is_done, self.stop) = (true, Some(Stop { unfinished, is_complete }));
                 self.report_bridge();
                 self.lines.print(Line::Stopped {
                     replies: unfinished.replies,
@@ -299,10 +334,10 @@ fn advise(endpoint: &Endpoint, failure: Failure, is_subscriber: bool) {
 
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        let copies = match (&self.bridge, self.lines.is_quiet) {
+        let copies = match (&self.bridge, self.lines.form) {
             (Some(_), _) => 2,
-            (None, true) => self.echo.into(),
-            (None, false) => copies_for_line(&event),
+            (None, Form::NoRecords) => self.echo.into(),
+            (None, _) => copies_for_line(&event),
         };
         let Some(event) = outbox.check_copies(event, copies) else { return };
         if let Some(once) = &mut self.once {
@@ -319,7 +354,6 @@ impl Host for Node {
         if std::mem::take(&mut self.answers.too_large) > 0 {
             say!("a reply was not sent: it is larger than the caller accepts");
         }
-        // The engine must not confirm messages that no line shows.
         if self.lines.failure.is_some() {
             outbox.set_pressure(Pressure::Paused);
         }

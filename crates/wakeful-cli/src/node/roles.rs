@@ -18,8 +18,8 @@ use crate::hosting::names::{known, resolved, with_key};
 use crate::hosting::pace::Pace;
 use crate::hosting::registry::{Part, Registry};
 use crate::identity::random_generation;
-use crate::lines::Line;
 use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
+use crate::lines::{Form, Line};
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::once::Once;
 
@@ -186,6 +186,10 @@ fn subscribe(
     is_bridge: bool,
 ) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
+    node.records_left = flags.count;
+    if flags.raw {
+        node.lines.form = Form::payloads();
+    }
     node.once = flags.once.then(|| Once::new(flags.connect.len()));
     let targets = resolved(flags.connect, is_bridge, flags.common.seconds)?;
     // Classic connections to two addresses of one publisher would bring each record twice. Only these flags refuse them.

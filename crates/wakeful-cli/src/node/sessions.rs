@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use wakeful::{
-    Outbox, OwnedPacket, OwnedSessionEvent as Event, ReplyError, ReplyToken, SendError, SessionId,
+    Outbox, OwnedPacket, OwnedSessionEvent as Event, ReplyError, ReplyToken, SendError, Session, SessionId,
 };
 
-use crate::lines::objects::{Certificate, Payload, Upgrade};
+use crate::lines::objects::{Certificate, Upgrade};
+use crate::lines::records::Record;
 use crate::lines::{Line, Lines};
 
 /// The requests whose answers wait for room, by session.
@@ -23,11 +24,10 @@ impl Sessions {
                 );
                 lines.session(&session, Line::SessionOpened { tls, upgrade });
             }
-            Event::Message { session, packet, .. } => {
-                lines.session(&session, Line::SessionMessage(Payload::of(packet.as_packet())));
-            }
+            Event::Message { session, packet, .. } => print(lines, "session_message", &session, &packet),
             Event::Request { session, packet, token, .. } => {
-                lines.session(&session, Line::SessionRequest(Payload::of(packet.as_packet())));
+                print(lines, "session_request", &session, &packet);
+                lines.flush_before_answer();
                 let waiting = self.0.entry(session.id()).or_default();
                 waiting.push_back((token, packet));
                 if waiting.len() == 1 {
@@ -67,4 +67,9 @@ impl Sessions {
             }
         }
     }
+}
+
+fn print(lines: &mut Lines, event: &'static str, session: &Session, packet: &OwnedPacket) {
+    let (name, remote) = (session.channel().as_str(), session.remote_address());
+    lines.record(Record::Packet { event, name, remote, packet: packet.as_packet() });
 }
