@@ -9,13 +9,13 @@ use crate::engine::Engine;
 pub use crate::engine::{OfferFlowControl, with_test_clock};
 use crate::error::RegisterError;
 use crate::host::{Host, Outbox};
-pub use crate::io::Backlog;
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
+pub use crate::io::{Backlog, forks};
 pub use crate::layer::{
     Answer, Answers, Goal, Load, Patience, Rules, Share, Shares, Source, Start, Ticket, WaitQueue,
-    count_unsent, note_wait, place_wait_max,
+    count_unsent, note_wait, place_wait_max, spares,
 };
 pub use crate::logs::deferral::{Deferrable, Deferral};
 use crate::name::ChannelName;
@@ -38,6 +38,11 @@ pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
 /// Returns whether records wait for the next turn because of `deferred_flush`.
 pub fn has_deferred(engine: &Engine) -> bool {
     engine.has_deferred()
+}
+
+/// Lets a helper turn the engine for a host that may hang. While that `is_absent`, probes stay unanswered, so that its peers can still judge it.
+pub fn set_absent(engine: &mut Engine, is_absent: bool) {
+    crate::protocol::lifecycle::set_absent(&mut engine.outbox().core, is_absent);
 }
 
 /// Returns [`Counters::published_dropped`](crate::Counters::published_dropped), which a handler of `Event::Stopped` cannot get from a snapshot.

@@ -5,6 +5,7 @@
 //!
 //! | module | decides |
 //! |---|---|
+//! | `spares` | which buffers of large records are kept for the next ones |
 //! | `source` | what can be paused by itself, and when a pause would hold up the program's own calls |
 //! | `shares` | which sources a queue pauses, and when they resume |
 //! | `answers` | what becomes of an answer that meets a full send queue |
@@ -16,6 +17,7 @@ mod answers;
 mod goal;
 mod shares;
 mod source;
+pub mod spares;
 mod start;
 mod waiting;
 

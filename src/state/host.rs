@@ -21,6 +21,8 @@ pub(crate) struct HostStatus {
     /// Whether the engine is being dropped.
     pub(crate) is_dropped: bool,
     pub(crate) pressure: Pressure,
+    /// Whether a helper turns the engine in place of a host that may hang, so that no probe may be answered.
+    pub(crate) is_absent: bool,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.
     pub(crate) undone: Option<Unfinished>,
     /// The deadline of the drain that has ended in the stop. The last events may still wait for the host.
@@ -37,6 +39,7 @@ impl HostStatus {
         leaving: None,
         is_dropped: false,
         pressure: Pressure::Running,
+        is_absent: false,
         undone: None,
         left_by: None,
         outcome: Outcome::Open,

@@ -37,7 +37,7 @@ const ORDER: [(&str, &str); 12] = [
         "certificates retransmission hints shedding plain strangers transfer lifecycle closing/last_call closing/notices calls deadlines session \
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
-    ("src/layer", "source shares answers goal start waiting"),
+    ("src/layer", "spares source shares answers goal start waiting"),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
     (
         "src/protocol/fanout",

@@ -20,9 +20,9 @@ def encode(frame: NDArray[np.generic]) -> tuple[bytes, memoryview]:
     return json.dumps({"dtype": frame.dtype.str, "shape": frame.shape}).encode(), frame.data
 
 
-def decode(header: bytes, pixels: bytes) -> NDArray[np.generic]:
+def decode(header: memoryview, pixels: memoryview) -> NDArray[np.generic]:
     """Returns a read-only view of the pixels, without a copy."""
-    layout = json.loads(header)
+    layout = json.loads(bytes(header))
     return np.frombuffer(pixels, dtype=layout["dtype"]).reshape(layout["shape"])
 
 
@@ -38,7 +38,7 @@ def view(viewer: wakeful.Engine) -> None:
         if isinstance(event, wakeful.Gap):
             print("skipped", event.missed)
         elif isinstance(event, wakeful.Published):
-            frame = decode(*event.parts)
+            frame = decode(*event.buffers)
             print(event.topic.decode(), frame.shape, "brightness", frame.max())
             if frame.max() == FRAMES:
                 return

@@ -10,9 +10,11 @@ use wakeful::internal::Answer;
 use wakeful::{self as w, DeclineReason, SendError};
 
 use crate::arguments::{Parts, SMALL_BYTES_MAX, choose};
+use crate::content::Content;
 use crate::errors;
-use crate::events::{Content, Origin, record};
-use crate::shared::{Shared, lock};
+use crate::events::{Origin, record};
+use crate::shared::Shared;
+use crate::sync::lock;
 use crate::values::{Packet, Session};
 
 const REASONS: [(&str, DeclineReason); 13] = [
@@ -35,7 +37,7 @@ const REASONS: [(&str, DeclineReason); 13] = [
 pub(crate) struct Duty {
     shared: Arc<Shared>,
     token: Mutex<Option<w::ReplyToken>>,
-    /// An engine closes with its last reference, so a request holds one until it is answered. It is locked only under the GIL.
+    /// An engine closes with its last reference, so a request holds one until it is answered. No Python code runs under this lock.
     engine: Mutex<Option<Py<PyAny>>>,
 }
 

@@ -11,6 +11,7 @@ use pyo3::types::{PyBytes, PyDict, PyList, PyMemoryView, PyString, PyTuple};
 use smallvec::SmallVec;
 use wakeful as w;
 
+use crate::buffers::Borrowed;
 use crate::errors;
 
 /// A year. Longer times are mistakes, and could overflow a clock.
@@ -47,7 +48,7 @@ pub(crate) fn choose<T: Copy>(name: &str, word: &str, table: &[(&str, T)]) -> Py
     })
 }
 
-/// Reads a bytes-like object. All but `bytes` are copied, because another thread may change them.
+/// Reads a bytes-like object. All but `bytes` are copied.
 #[inline]
 pub(crate) fn bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     if let Ok(bytes) = value.cast_exact::<PyBytes>() {
@@ -89,14 +90,34 @@ pub(crate) fn topic<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyByt
 #[derive(Default)]
 pub(crate) struct TextOrBytes(pub(crate) Box<[u8]>);
 
-pub(crate) struct Parts<'py>(SmallVec<Bound<'py, PyBytes>, 4>);
+enum Part<'py> {
+    Bytes(Bound<'py, PyBytes>),
+    Borrowed(Borrowed),
+}
+
+impl Part<'_> {
+    #[inline]
+    fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Bytes(bytes) => bytes.as_bytes(),
+            Self::Borrowed(buffer) => buffer.as_bytes(),
+        }
+    }
+}
+
+/// The payloads of a call, which are borrowed until it returns.
+pub(crate) struct Parts<'py>(SmallVec<Part<'py>, 4>);
 
 impl<'py> Parts<'py> {
     #[inline]
     pub(crate) fn read(parts: &Bound<'py, PyTuple>) -> PyResult<Self> {
         let mut read = SmallVec::new();
         for part in parts.iter_borrowed() {
-            read.push(bytes(&part)?);
+            let borrowed = if part.is_exact_instance_of::<PyBytes>() { None } else { Borrowed::of(&part) };
+            read.push(match borrowed {
+                Some(buffer) => Part::Borrowed(buffer),
+                None => Part::Bytes(bytes(&part)?),
+            });
         }
         Ok(Self(read))
     }
@@ -108,7 +129,7 @@ impl<'py> Parts<'py> {
 
     #[inline]
     pub(crate) fn slices(&self) -> SmallVec<&[u8], 4> {
-        self.0.iter().map(PyBytesMethods::as_bytes).collect()
+        self.0.iter().map(Part::as_bytes).collect()
     }
 }
 

@@ -36,8 +36,8 @@ impl Linger {
         Self { timeout, begun: now() }
     }
 
-    /// Runs the engine for a moment.
-    pub(crate) fn step(&self, state: &mut State) -> Step {
+    /// Runs the engine for a moment. The wait gives up at `end`, if it has not timed out before.
+    pub(crate) fn step(&self, state: &mut State, end: Option<Instant>) -> Step {
         // A pause would keep a peer waiting that closes, too, and for which this engine waits.
         state.closing.untaken += state.inbox.give_up(&mut state.engine);
         state.settle();
@@ -55,17 +55,16 @@ impl Linger {
         let progress = &mut state.closing;
         progress.note(backlog, undelivered, sessions);
         let is_done = backlog.queued == 0 && backlog.pending == 0 && undelivered.is_empty() && sessions == 0;
-        let time_left = |timeout: Duration| timeout.saturating_sub(now() - self.begun);
-        progress.time_left = (is_done && may_wait).then(|| self.timeout.map_or(Duration::MAX, time_left));
+        let end = self.timeout.map(|timeout| self.begun + timeout).into_iter().chain(end).min();
+        let time_left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(now()));
+        progress.time_left = (is_done && may_wait).then_some(time_left);
         if is_done {
             return Step::Done;
         }
         let patience = if undelivered.is_empty() { TIMEOUT } else { FEED_TIMEOUT };
-        let deadline = match self.timeout {
-            Some(timeout) => self.begun + timeout,
-            None => progress.moved_at.unwrap_or(self.begun) + patience,
-        };
-        if now() >= deadline {
+        let has_stalled =
+            self.timeout.is_none() && now() >= progress.moved_at.unwrap_or(self.begun) + patience;
+        if has_stalled || time_left.is_zero() {
             return Step::TimedOut;
         }
         for end in &state.inbox.ends {

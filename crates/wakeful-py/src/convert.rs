@@ -18,7 +18,7 @@ impl Outcome {
     /// Returns the reply, or the exception of the request.
     pub(crate) fn into_python(self, py: Python<'_>, request: w::RequestId) -> PyResult<Bound<'_, PyAny>> {
         match self {
-            Self::Reply(copied) => Reply { request, content: copied.to_python(py)? }.into_bound_py_any(py),
+            Self::Reply(copied) => Reply { request, content: copied.into_python(py)? }.into_bound_py_any(py),
             Self::Packet(packet) => packet.into_bound_py_any(py),
             Self::Declined(reason) => Err(errors::DeclinedError::new_err(reason.to_string())),
             Self::Failed(payload) => Err(errors::SessionFailedError::new_err(payload)),
@@ -38,14 +38,14 @@ impl Item {
         let py = engine.py();
         let notice = match self {
             Self::Message(origin, copied, _) => {
-                return Message { origin, content: copied.to_python(py)? }.into_bound_py_any(py);
+                return Message { origin, content: copied.into_python(py)? }.into_bound_py_any(py);
             }
             Self::Request(origin, copied, token) => {
                 let duty = Duty::new(engine, shared, token);
-                return Request { origin, content: copied.to_python(py)?, duty }.into_bound_py_any(py);
+                return Request { origin, content: copied.into_python(py)?, duty }.into_bound_py_any(py);
             }
             Self::Published(publisher, topic, (copied, sequence), _) => {
-                return Published { publisher, topic, sequence, content: copied.to_python(py)? }
+                return Published { publisher, topic, sequence, content: copied.into_python(py)? }
                     .into_bound_py_any(py);
             }
             Self::SessionRequest(session, packet, token) => {

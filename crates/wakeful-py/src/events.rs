@@ -3,79 +3,11 @@
 use std::sync::Arc;
 
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyTuple};
 use smallvec::SmallVec;
 use wakeful as w;
 
+use crate::content::Content;
 use crate::values::RequestId;
-
-/// A copy of a record's parts. A small record needs no allocation.
-#[derive(Default)]
-pub(crate) struct Copied {
-    bytes: SmallVec<u8, 96>,
-    lengths: SmallVec<u32, 4>,
-}
-
-impl Copied {
-    #[inline]
-    pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]> + Clone) -> Self {
-        let mut copied = Self::default();
-        // `reserve` would round up to a power of two.
-        let bytes = parts.clone().into_iter().map(<[u8]>::len).sum();
-        if bytes > copied.bytes.capacity() {
-            copied.bytes.grow(bytes);
-        }
-        for part in parts {
-            copied.bytes.extend_from_slice_copy(part);
-            copied.lengths.push(part.len() as u32);
-        }
-        copied
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
-    pub(crate) fn parts(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        let mut rest = &self.bytes[..];
-        self.lengths.iter().map(move |&length| {
-            let part;
-            (part, rest) = rest.split_at(length as usize);
-            part
-        })
-    }
-
-    #[inline]
-    pub(crate) fn to_python(&self, py: Python<'_>) -> PyResult<Content> {
-        Ok(match self.lengths.len() {
-            1 => Content::One(PyBytes::new(py, &self.bytes).unbind()),
-            _ => Content::Many(PyTuple::new(py, self.parts().map(|part| PyBytes::new(py, part)))?.unbind()),
-        })
-    }
-}
-
-/// The parts of a record as Python has them.
-pub(crate) enum Content {
-    One(Py<PyBytes>),
-    Many(Py<PyTuple>),
-}
-
-impl Content {
-    #[inline]
-    pub(crate) fn data<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        match self {
-            Self::One(part) => Ok(part.bind(py).clone().into_any()),
-            Self::Many(parts) => PyBytes::new(py, b"").call_method1("join", (parts,)),
-        }
-    }
-
-    pub(crate) fn parts<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
-        match self {
-            Self::One(part) => PyTuple::new(py, [part]),
-            Self::Many(parts) => Ok(parts.bind(py).clone()),
-        }
-    }
-}
 
 /// Gives a class with a field `content` the members that all records have, and its own. One with a field `origin` also
 /// gets those of a call.
@@ -112,6 +44,12 @@ macro_rules! record {
             #[getter]
             fn parts<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, pyo3::types::PyTuple>> {
                 self.content.parts(py)
+            }
+
+            /// The parts as read-only views. For a large record, that saves the copy into `bytes`.
+            #[getter]
+            fn buffers<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, pyo3::types::PyTuple>> {
+                self.content.buffers(py)
             }
 
             fn __repr__(&self, py: Python<'_>) -> PyResult<String> {

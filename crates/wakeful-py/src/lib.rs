@@ -7,9 +7,11 @@
 mod answers;
 mod arguments;
 mod blocking;
+mod buffers;
 mod calls;
 mod clock;
 mod closing;
+mod content;
 mod convert;
 mod engine;
 mod errors;
@@ -22,10 +24,12 @@ mod progress;
 mod register;
 mod shared;
 mod state;
+mod sync;
 mod values;
 mod waiters;
+mod witness;
 
-#[pyo3::pymodule(gil_used = true)]
+#[pyo3::pymodule(gil_used = false)]
 mod _native {
     use pyo3::prelude::*;
 
@@ -40,7 +44,7 @@ mod _native {
     #[pymodule_export]
     use crate::events::{Message, Published, Reply};
     #[pymodule_export]
-    use crate::shared::{close_all, note_fork};
+    use crate::shared::{close_all, has_engines};
     #[pymodule_export]
     use crate::values::{Packet, Peer, RequestId, Session, Target, Tls};
 

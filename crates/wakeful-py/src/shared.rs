@@ -1,4 +1,4 @@
-//! Who may use an engine now: the lock, the checks for a close and a fork, the threads that wait, and the engine's own thread.
+//! Who may use an engine now: the lock, the checks for a close and a fork, and the threads that wait. `helper.rs` is the engine's own thread.
 //!
 //! No Python code runs while the lock is held. So a signal handler, a finalizer or a handler of `logging` may make calls.
 
@@ -7,53 +7,44 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, Weak};
 use std::thread::{self, Thread, ThreadId};
 use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use wakeful as w;
-use wakeful::internal::has_deferred;
+use wakeful::internal::forks;
 
 use crate::clock::now;
 use crate::closing::{self, Linger, Step};
 use crate::state::{self, State};
+use crate::sync::lock;
 use crate::waiters::Want;
+use crate::witness::Witness;
 use crate::{errors, logs};
 
-/// The engine's own thread takes over when the program has made no call for so long.
-const HANDOVER: Duration = Duration::from_millis(1);
+mod helper;
+
 /// A signal that comes just before a wait, or goes to another thread, does not end it. So waits are cut into slices.
 const SLICE: Duration = Duration::from_millis(250);
 /// Only the main thread runs signal handlers, so the others sleep for longer. Each wake-up interrupts the leader.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 const LEVELS_APART: Duration = Duration::from_secs(1);
 
-/// The engine's own thread asks so often whether a backlog is gone, because the answer walks all connections.
-const BACKLOGS_APART: Duration = Duration::from_millis(100);
-
-/// Without `thread=True`, it waits so long for the next confirmation of a sent message.
-const CONFIRMATIONS_APART_MAX: Duration = Duration::from_secs(15);
-
 /// The parts of `Shared::usage`: any number of calls, and the wait of the leader.
 const CALLING: u32 = 1;
 const WAITING: u32 = 1 << 31;
 
-/// The number of forks that lie between the first process and this one.
-static FORKS: AtomicU32 = AtomicU32::new(0);
-/// It is locked only under the GIL, so no fork can copy it while it is locked.
+/// It is locked only while its thread is attached to the interpreter, so `os.fork` cannot copy it while it is locked.
 static ENGINES: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 /// The thread that ends the interpreter.
 static EXITING: OnceLock<ThreadId> = OnceLock::new();
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
+/// Returns whether this process has an engine that is open.
 #[pyfunction]
-pub(crate) fn note_fork() {
-    FORKS.fetch_add(1, Relaxed);
+pub(crate) fn has_engines() -> bool {
+    engines().iter().any(|it| it.check().is_ok())
 }
 
 /// Ends the connections of all engines in order, when the interpreter exits.
@@ -74,13 +65,13 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
         /// The answer, and the number of forks before it. The thread that forks becomes the child's main thread.
         static KNOWN: Cell<Option<(bool, u32)>> = const { Cell::new(None) };
     }
-    if let Some((is_main, _)) = KNOWN.get().filter(|(_, forks)| *forks == FORKS.load(Relaxed)) {
+    if let Some((is_main, _)) = KNOWN.get().filter(|(_, known_at)| *known_at == forks()) {
         return Ok(is_main);
     }
     let threading = py.import("threading")?;
     let is_main =
         threading.call_method0("main_thread")?.getattr("ident")?.eq(threading.call_method0("get_ident")?)?;
-    KNOWN.set(Some((is_main, FORKS.load(Relaxed))));
+    KNOWN.set(Some((is_main, forks())));
     Ok(is_main)
 }
 
@@ -102,13 +93,17 @@ pub(crate) struct Shared {
     /// Whether the program has not taken the log for long, because it never waits, or a hint is waiting.
     is_log_overdue: AtomicBool,
     pub(crate) is_woken: AtomicBool,
-    /// The threads that sleep beside the leader. It is locked only under the GIL.
+    /// When a close must give up, whatever its time-out.
+    closes_by: Mutex<Option<Instant>>,
+    /// The threads that sleep beside the leader.
     sleepers: Mutex<HashMap<ThreadId, Thread>>,
     this: Weak<Self>,
     thread: OnceLock<Thread>,
     /// Whether the thread always stands in. Otherwise it does only while `may_have_backlog`.
     has_thread: bool,
     may_have_backlog: AtomicBool,
+    /// Whether an event loop has left the end of a burst for the next flush.
+    has_deferred: AtomicBool,
     is_parked: AtomicBool,
 }
 
@@ -131,27 +126,29 @@ impl Shared {
         abandoned: Sender<w::ReplyToken>,
         has_thread: bool,
     ) -> PyResult<Arc<Self>> {
-        state.inbox.may_suggest_thread = !has_thread;
+        state.inbox.witness = (!has_thread).then(Witness::shared);
         let shared = Arc::new_cyclic(|this| Self {
             waker: state.engine.waker(),
             state: Mutex::new(Some(Box::new(state))),
             abandoned,
-            forks: FORKS.load(Relaxed),
+            forks: forks(),
             usage: AtomicU32::new(0),
             calls: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             unconfirmed: OnceLock::new(),
             is_log_overdue: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
+            closes_by: Mutex::default(),
             sleepers: Mutex::default(),
             this: Weak::clone(this),
             thread: OnceLock::new(),
             has_thread,
             may_have_backlog: AtomicBool::new(false),
+            has_deferred: AtomicBool::new(false),
             is_parked: AtomicBool::new(false),
         });
         if has_thread {
-            shared.start_thread().map_err(errors::io)?;
+            shared.start_thread(Self::stand_in).map_err(errors::io)?;
         }
         let mut engines = lock(&ENGINES);
         engines.retain(|engine| engine.strong_count() > 0);
@@ -161,7 +158,7 @@ impl Shared {
 
     #[inline]
     pub(crate) fn is_forked(&self) -> bool {
-        self.forks != FORKS.load(Relaxed)
+        self.forks != forks()
     }
 
     /// Returns whether this process has closed the engine.
@@ -173,22 +170,14 @@ impl Shared {
     #[inline]
     pub(crate) fn check(&self) -> PyResult<()> {
         if self.is_forked() {
-            Err(errors::ForkedError::new_err("the engine belongs to the parent process: make a new one"))
+            Err(errors::ForkedError::new_err(
+                "the engine belongs to the parent process: make a new one after the fork (under uWSGI, set `lazy-apps`)",
+            ))
         } else if self.is_closed() {
             Err(closed())
         } else {
             Ok(())
         }
-    }
-
-    /// Starts the engine's own thread, unless it runs.
-    #[cold]
-    fn start_thread(&self) -> std::io::Result<()> {
-        if let (None, Some(own)) = (self.thread.get(), self.this.upgrade()) {
-            let thread = thread::Builder::new().name("wakeful".into()).spawn(move || own.stand_in())?;
-            let _ = self.thread.set(thread.thread().clone());
-        }
-        Ok(())
     }
 
     #[inline]
@@ -197,11 +186,24 @@ impl Shared {
     }
 
     #[inline]
-    fn begin(&self, usage: u32) -> PyResult<Use<'_>> {
+    fn begin_call(&self) -> PyResult<Use<'_>> {
         self.check()?;
-        self.usage.fetch_add(usage, SeqCst);
+        self.usage.fetch_add(CALLING, SeqCst);
+        Ok(self.count_use(CALLING))
+    }
+
+    /// Makes this thread the leader, unless another one is.
+    #[inline]
+    fn begin_wait(&self) -> PyResult<Option<Use<'_>>> {
+        self.check()?;
+        Ok((self.usage.fetch_or(WAITING, SeqCst) & WAITING == 0).then(|| self.count_use(WAITING)))
+    }
+
+    /// The helper only looks whether the count changes, so two threads may count as one.
+    #[inline]
+    fn count_use(&self, usage: u32) -> Use<'_> {
         self.calls.store(self.calls.load(Relaxed).wrapping_add(1), Relaxed);
-        Ok(Use(self, usage))
+        Use(self, usage)
     }
 
     /// Takes the lock. Whoever has it needs no GIL, and lets go when it is woken.
@@ -220,15 +222,13 @@ impl Shared {
     /// Does something that never waits.
     #[inline]
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> PyResult<T> {
-        let _use = self.begin(CALLING)?;
+        let _use = self.begin_call()?;
         let mut guard = self.take_over();
         let state = guard.as_deref_mut().ok_or_else(closed)?;
         let result = work(state);
         self.review_log(state);
-        // If no thread can start, the program's next call does the work.
-        if state.take_need_of_helper() && !self.has_thread && !self.may_have_backlog.load(SeqCst) {
-            self.may_have_backlog.store(self.start_thread().is_ok(), SeqCst);
-            self.unpark();
+        if std::mem::take(&mut state.may_have_backlog) && !self.has_thread {
+            self.call_helper(state);
         }
         Ok(result)
     }
@@ -256,12 +256,10 @@ impl Shared {
         let at_most = |limit| timeout.map_or(limit, |timeout| timeout.min(limit));
         // This can release the GIL, so it comes before the decision.
         let slice = if self.has_leader() && !is_main_thread(py)? { SLEEP_MAX } else { SLICE };
-        // The GIL keeps a second leader from beginning between the check and the count.
-        let stepped = if self.has_leader() {
-            self.follow(py, at_most(slice), want)
-        } else {
-            self.lead(py, at_most(SLICE), want)
-        };
+        let stepped = self.begin_wait().and_then(|leading| match leading {
+            Some(_use) => self.lead(py, at_most(SLICE), want),
+            None => self.follow(py, at_most(slice), want),
+        });
         if !self.has_leader() {
             lock(&self.sleepers).values().take(1).for_each(Thread::unpark);
         }
@@ -276,12 +274,11 @@ impl Shared {
 
     #[inline]
     fn lead(&self, py: Python<'_>, timeout: Duration, want: Want) -> PyResult<()> {
-        let _use = self.begin(WAITING)?;
         let stepped = py.detach(|| {
             let mut guard = self.take_over();
             let Some(state) = guard.as_deref_mut() else { return Ok(()) };
             state.accepts_until = None;
-            // The call of another thread goes first: it holds the GIL while it waits for the lock.
+            // The call of another thread goes first: it is attached to the interpreter while it waits for the lock.
             let may_step =
                 !want.is_met(&state.inbox) && !self.is_woken_for(want) && self.usage.load(SeqCst) == WAITING;
             if may_step { state.step(Some(timeout)) } else { Ok(()) }
@@ -380,6 +377,14 @@ impl Shared {
         lock(&self.sleepers).values().for_each(Thread::unpark);
     }
 
+    /// Lets the present or next close wait for at most this long from now. Any thread may call this.
+    pub(crate) fn limit_close(&self, time: Duration) {
+        if !self.is_forked() {
+            let (end, mut closes_by) = (now() + time, lock(&self.closes_by));
+            *closes_by = Some(closes_by.map_or(end, |earlier| earlier.min(end)));
+        }
+    }
+
     /// Refuses all further calls, and waits for the backlog. Fails if a signal handler raises.
     pub(crate) fn linger(&self, py: Python<'_>, timeout: Option<Duration>) -> PyResult<Step> {
         self.begin_close();
@@ -389,7 +394,9 @@ impl Shared {
         let engines = engines();
         loop {
             let step = py.detach(|| {
-                let step = lock(&self.state).as_deref_mut().map_or(Step::Done, |state| linger.step(state));
+                let end = *lock(&self.closes_by);
+                let step =
+                    lock(&self.state).as_deref_mut().map_or(Step::Done, |state| linger.step(state, end));
                 for other in engines.iter().filter(|_| step == Step::Waiting) {
                     other.help_out();
                 }
@@ -433,92 +440,6 @@ impl Shared {
             let _ = state.turn(Some(state::BUDGET));
             state.ring();
         }
-    }
-
-    /// The engine's own thread. It runs the loop whenever the program does not, so a busy program pays for no handover.
-    fn stand_in(&self) {
-        let mut watch = Watch { asks_at: now(), seen: (0, 0), moved_at: now() };
-        while !self.is_closed() {
-            if !self.has_thread && !self.may_have_backlog.load(SeqCst) {
-                thread::park();
-                continue;
-            }
-            let calls = self.calls.load(Relaxed);
-            thread::sleep(HANDOVER);
-            if self.calls.load(Relaxed) != calls {
-                continue;
-            }
-            self.is_parked.store(true, SeqCst);
-            if self.usage.load(SeqCst) & WAITING != 0 && !self.is_closed() {
-                thread::park();
-            }
-            self.is_parked.store(false, SeqCst);
-            if self.calls.load(Relaxed) == calls {
-                self.run_while_idle(&mut watch);
-            }
-        }
-    }
-
-    fn run_while_idle(&self, watch: &mut Watch) {
-        let Ok(mut guard) = self.state.try_lock() else { return };
-        let Some(state) = guard.as_deref_mut() else { return };
-        while self.usage.load(SeqCst) == 0 && !self.is_closed() {
-            let wait_max = if self.has_thread { None } else { watch.next_wait(state) };
-            if !self.has_thread && wait_max.is_none() {
-                self.may_have_backlog.store(false, SeqCst);
-                break;
-            }
-            if state.step(wait_max).is_err() {
-                return;
-            }
-            self.review_log(state);
-            // This thread keeps the due times itself.
-            if state.has_news() {
-                state.ring();
-            }
-        }
-        self.review_log(state);
-    }
-}
-
-/// What the thread of a plain engine knows of the backlog.
-struct Watch {
-    asks_at: Instant,
-    /// The messages that await their confirmation, and the program's calls. And when that last changed.
-    seen: (u64, u64),
-    moved_at: Instant,
-}
-
-impl Watch {
-    /// Returns how long the helper may wait before its next turn, or `None` if its work is done.
-    fn next_wait(&mut self, state: &mut State) -> Option<Duration> {
-        state.accepts_until = state.accepts_until.filter(|until| *until > now());
-        if let Some(until) = state.accepts_until {
-            return Some(until.saturating_duration_since(now()));
-        }
-        // Turns would answer probes, and so hide an event loop that hangs.
-        if state.bell.is_some() {
-            if has_deferred(&state.engine) {
-                state.engine.flush();
-            }
-            return None;
-        }
-        (!self.is_over(state)).then_some(BACKLOGS_APART)
-    }
-
-    /// Returns whether nothing waits to be sent, and no confirmation is likely to come.
-    fn is_over(&mut self, state: &mut State) -> bool {
-        let now = now();
-        if now < self.asks_at {
-            return false;
-        }
-        let backlog = state.backlog();
-        let seen = (backlog.pending, state.calls);
-        if std::mem::replace(&mut self.seen, seen) != seen {
-            self.moved_at = now;
-        }
-        self.asks_at = now + BACKLOGS_APART;
-        backlog.queued == 0 && (backlog.pending == 0 || now - self.moved_at >= CONFIRMATIONS_APART_MAX)
     }
 }
 

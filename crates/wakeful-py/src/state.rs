@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use wakeful as w;
-use wakeful::internal::{Answers, Ticket, has_deferred};
+use wakeful::internal::{Answers, Ticket, set_absent};
 use wakeful_dns::Follower;
 
 use crate::clock::now;
@@ -65,6 +65,9 @@ pub(crate) struct State {
     /// Whether no registration minds that its peers find it ready while the program is still starting.
     may_accept_early: bool,
     pub(crate) turned_at: Instant,
+    /// When the last turn was that answered probes, and whether the later ones did not.
+    pub(crate) present_at: Instant,
+    is_absent: bool,
     called_at: Instant,
     burst: u32,
     /// How many calls have sent a record, or have tried to.
@@ -100,6 +103,8 @@ impl State {
             accepts_until: None,
             may_accept_early: true,
             turned_at: now,
+            present_at: now,
+            is_absent: false,
             called_at: now,
             burst: 0,
             calls: 0,
@@ -109,13 +114,38 @@ impl State {
 
     /// Waits for work, and does it.
     pub(crate) fn step(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
-        let until_check = self.inbox.due_at(&self.engine).map(|at| at.saturating_duration_since(now()));
-        self.engine.wait(timeout.into_iter().chain(until_check).min())?;
+        self.set_absent(false);
+        self.wait(timeout)?;
         self.turn(None)
+    }
+
+    /// Does the same for an event loop that is blocked. Probes stay unanswered until its own next turn, so that its peers notice if it hangs.
+    pub(crate) fn step_in_absence(&mut self, timeout: Duration) -> Result<(), w::IoError> {
+        self.set_absent(true);
+        self.wait(Some(timeout))?;
+        self.run_turns(None)
+    }
+
+    #[inline]
+    fn set_absent(&mut self, is_absent: bool) {
+        if std::mem::replace(&mut self.is_absent, is_absent) != is_absent {
+            set_absent(&mut self.engine, is_absent);
+            self.inbox.suggest_thread(now() - self.present_at);
+        }
+    }
+
+    fn wait(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
+        let until_check = self.inbox.due_at(&self.engine).map(|at| at.saturating_duration_since(now()));
+        self.engine.wait(timeout.into_iter().chain(until_check).min())
     }
 
     /// Runs one turn, or as many as the budget and the inbox allow.
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
+        self.set_absent(false);
+        self.run_turns(budget).inspect(|()| self.present_at = self.turned_at)
+    }
+
+    fn run_turns(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         let end = budget.map(|budget| now() + budget);
         let mut report = self.engine.turn(&mut self.inbox);
         let mut has_read = report.records > 0;
@@ -148,13 +178,6 @@ impl State {
     /// Call this for a registration whose peers must not find it ready while the program is still starting.
     pub(crate) fn forbid_early_accepts(&mut self) {
         (self.may_accept_early, self.accepts_until) = (false, None);
-    }
-
-    /// Returns whether the last call has left work for the helper thread. An event loop sends a backlog itself, but it may be
-    /// blocked before it has flushed a burst.
-    #[inline]
-    pub(crate) fn take_need_of_helper(&mut self) -> bool {
-        std::mem::take(&mut self.may_have_backlog) && (self.bell.is_none() || has_deferred(&self.engine))
     }
 
     /// Declines the requests that Python has dropped.
@@ -253,7 +276,7 @@ impl State {
     /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.
     #[inline]
     pub(crate) fn keep_alive(&mut self, now: Instant) {
-        let since_turn = now.saturating_duration_since(self.turned_at);
+        let since_turn = now.saturating_duration_since(self.present_at);
         if since_turn < TURN_GAP {
             return;
         }

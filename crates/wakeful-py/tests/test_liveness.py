@@ -5,7 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from kit import ANY, PATIENCE, Make, ending, line, program, running, until
+from kit import ANY, PATIENCE, Make, count, ending, eventually, line, program, running, until
 
 import wakeful as w
 
@@ -93,22 +93,23 @@ def test_an_event_loop_that_hangs_after_a_burst_is_judged(make: Make) -> None:
 
 
 def test_what_a_blocked_event_loop_has_kept_back_until_its_verdict_is_counted(make: Make) -> None:
-    worker = make()
+    worker = make(thread=True)
 
     async def main() -> None:
-        async with w.AsyncEngine() as engine:
+        async with w.AsyncEngine(queue_frames_max=10_000) as engine:
             engine.connect("jobs", worker.serve("jobs", ANY))
             with running(worker):
                 await engine.request("jobs", b"ready")
-            # The worker stands still, so it grants nothing before the loop blocks.
-            for _ in range(1000):
+            # The worker takes nothing before its verdict, so the helper cannot deliver all.
+            for _ in range(3000):
                 await engine.send("jobs", bytes(1024))
+            eventually(lambda: count(worker, "wakeful_connections_lost_total"))
             arrived = 0
             while not isinstance(event := until(worker, object), w.Lost):
                 arrived += isinstance(event, w.Message)
-            assert 0 < arrived < 1000
+            assert 0 < arrived < 3000
             lost = await anext(event async for event in engine if isinstance(event, w.Lost))
-            assert lost.unconfirmed == await engine.close() == 1000 - arrived
+            assert lost.unconfirmed == await engine.close() == 3000 - arrived
 
     asyncio.run(asyncio.wait_for(main(), PATIENCE))
 

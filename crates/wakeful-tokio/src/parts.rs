@@ -6,7 +6,7 @@ use std::ops::{Deref, Index};
 use smallvec::SmallVec;
 use wakeful::Parts;
 
-use crate::spares;
+use wakeful::internal::spares;
 
 /// The parts of a received record. A small one, such as one part of up to 64 bytes, lies in the value itself. Any
 /// other takes one allocation.

@@ -300,7 +300,10 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
             if connection.window.has_unreported_progress() {
                 connection.queue.controls.insert(Control::Grant);
             }
-            lifecycle::send_control(core, index, Control::Ack);
+            connection.control.is_ack_withheld = core.host.is_absent;
+            if !core.host.is_absent {
+                lifecycle::send_control(core, index, Control::Ack);
+            }
             lifecycle::grant_on_completion(core, index);
         }
         Record::LivenessAck(id) => acks::answered(core, index, id.get()),

@@ -62,6 +62,8 @@ impl Side {
 #[derive(Debug, Default)]
 pub(crate) struct PendingControl {
     pub(crate) ack: Option<ProbeId>,
+    /// Whether that ACK waits for the return of an absent host.
+    pub(crate) is_ack_withheld: bool,
     pub(crate) probe: Option<ProbeId>,
     /// The revision of the peer's last notice that it leaves.
     pub(crate) peer_revision: u64,

@@ -1,9 +1,8 @@
 """A ZeroMQ engine that tells the truth about who is alive. `docs/python.md` of the project is the manual."""
 
 import atexit as _atexit
-import os as _os
 
-from . import _native
+from . import _exit, _native
 from ._asyncio import AsyncEngine
 from ._native import (
     BaseEngine,
@@ -137,5 +136,4 @@ __all__ = [
 ]
 __version__ = _native.VERSION
 
-_atexit.register(_native.close_all)
-_os.register_at_fork(after_in_child=_native.note_fork)
+_atexit.register(_exit.close_all)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import sys
 import threading
 import weakref
 from collections import OrderedDict
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
 
 # A task that never has to wait lets the other tasks run after these seconds.
 _SLICE = 0.002
+# A cancelled task delivers what it has sent for at most these seconds.
+_CANCELLED_CLOSE = 10.0
 # A dropped engine waits these seconds longer than `close` for a receiver that has stalled.
 _LINGER = 60.0
 # Meanwhile it checks at this interval whether the program exits.
@@ -30,6 +34,17 @@ _EXIT_CHECK_INTERVAL = 0.1
 def _release(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
+
+
+def _is_interrupted() -> bool:
+    """Returns whether Ctrl-C ends the program. asyncio makes that a cancellation like any other.
+
+    `asyncio.run` cancels the main task from its handler of SIGINT. Without that handler, it cancels all tasks while it
+    handles `KeyboardInterrupt`, which only a callback of the loop can see.
+    """
+    handler = getattr(signal.getsignal(signal.SIGINT), "func", None)
+    runner = getattr(handler, "__self__", None)
+    return getattr(runner, "_interrupt_count", 0) > 0 or isinstance(sys.exc_info()[1], KeyboardInterrupt)
 
 
 class _Line(OrderedDict[object, "asyncio.Future[None]"]):
@@ -166,7 +181,10 @@ class AsyncEngine(BaseEngine):
                 self._readers.leave(place)
 
     async def close(self, timeout: float | None = None) -> int:
-        """Waits for what was sent, stops the engine, and frees its sockets, as `Engine.close` does."""
+        """Waits for what was sent, stops the engine, and frees its sockets, as `Engine.close` does.
+
+        If its task is cancelled, the close goes on in the background. Ctrl-C ends it at once.
+        """
         if self._is_forked:
             return 0
         if self._bell >= 0 and not self._loop.is_closed():
@@ -178,15 +196,31 @@ class AsyncEngine(BaseEngine):
         except RuntimeError:
             # No executor takes work once the main thread has returned.
             return self._close(timeout)
-        return await asyncio.shield(closing)
+        try:
+            return await asyncio.shield(closing)
+        except asyncio.CancelledError:
+            asyncio.get_running_loop().call_soon(self._give_up_if_interrupted)
+            raise
 
     async def __aenter__(self) -> Self:
         self._check_open()
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
-        # Ctrl-C cancels the main task.
-        await self.close(0 if isinstance(error, KeyboardInterrupt | asyncio.CancelledError) else None)
+        if not isinstance(error, asyncio.CancelledError):
+            await self.close(0 if isinstance(error, KeyboardInterrupt) else None)
+            return
+        self._limit_close(_CANCELLED_CLOSE)
+        asyncio.get_running_loop().call_soon(self._give_up_if_interrupted)
+        try:
+            await self.close()
+        except asyncio.CancelledError:
+            self._limit_close(0)
+            raise
+
+    def _give_up_if_interrupted(self) -> None:
+        if _is_interrupted():
+            self._limit_close(0)
 
     def _close_aside(self) -> None:
         self._leave_loop()

@@ -8,7 +8,7 @@ use wakeful::internal::{Load, Source};
 use wakeful::{self as w, Outbox};
 
 use super::{CEILING, Counted, Inbox, Item, Kind, Numbered, Slowed};
-use crate::events::Copied;
+use crate::content::Copied;
 use crate::notices::Notice;
 
 /// Replaces `CEILING` for the number of published records, unless the program has set a bound and wants every record.

@@ -17,10 +17,13 @@ use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, 
 
 use self::pauses::{Pauses, Slowed};
 use self::requests::{Requests, Sender};
-use crate::events::{Copied, Origin};
+use crate::clock::now;
+use crate::content::Copied;
+use crate::events::Origin;
 use crate::notices::{Field, Notice};
 use crate::process::Process;
 use crate::values::Packet;
+use crate::witness::Witness;
 
 /// A woken thread can wait long for the GIL. Only a signal handler that waits for its own interrupted call needs the looks.
 const RULES: Rules = Rules { look_interval: Duration::from_millis(100), lets_pass: true };
@@ -133,8 +136,8 @@ pub(crate) struct Inbox {
     pub(crate) unsent: Answers,
     /// Whether the engine has a strict budget.
     pub(crate) is_strict: bool,
-    /// False if the engine has a thread, or has given the hint about one already.
-    pub(crate) may_suggest_thread: bool,
+    /// For the hint about `thread=True`. `None` if the engine has a thread, or has given that hint.
+    pub(crate) witness: Option<Arc<Witness>>,
     /// The calls that wait. Their tickets tell whom to wake.
     pub(crate) waiting: WaitQueue<()>,
     /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
@@ -177,7 +180,7 @@ impl Inbox {
             answers: Vec::new(),
             unsent: Answers::default(),
             is_strict: false,
-            may_suggest_thread: false,
+            witness: None,
             waiting: WaitQueue::new(RULES),
             wants_writable: false,
             is_stopped: false,
@@ -429,9 +432,10 @@ impl Inbox {
         }
     }
 
-    /// Gives the hint about `thread=True` after a stall so long that every peer has given up.
-    fn suggest_thread(&mut self, stall: Duration) {
-        if stall >= w::PEER_DEADLINE && std::mem::take(&mut self.may_suggest_thread) {
+    /// Gives the hint about `thread=True` after a stall so long that every peer has given up. A thread cannot help if the whole process stood still.
+    pub(crate) fn suggest_thread(&mut self, stall: Duration) {
+        let has_run = |witness: &mut Arc<Witness>| now() - witness.running_since() >= w::PEER_DEADLINE;
+        if stall >= w::PEER_DEADLINE && self.witness.take_if(has_run).is_some() {
             log::warn!(
                 target: "wakeful::hint",
                 "the program did not run the engine for {stall:.0?}, and peers give up after 10 to 15 s; create the \

@@ -13,7 +13,7 @@ static SPARES: Mutex<(Vec<Vec<u8>>, usize)> = Mutex::new((Vec::new(), 0));
 
 /// Returns an empty buffer with room for `bytes`, and at most a quarter more.
 #[inline]
-pub(crate) fn take(bytes: usize) -> Vec<u8> {
+pub fn take(bytes: usize) -> Vec<u8> {
     (bytes >= BYTES_MIN).then(|| take_spare(bytes)).flatten().unwrap_or_else(|| Vec::with_capacity(bytes))
 }
 
@@ -28,7 +28,7 @@ fn take_spare(bytes: usize) -> Option<Vec<u8>> {
 
 /// Takes the buffer, if it is worth keeping.
 #[inline]
-pub(crate) fn give_back(buffer: &mut Vec<u8>) {
+pub fn give_back(buffer: &mut Vec<u8>) {
     if buffer.capacity() >= BYTES_MIN
         && let Ok(mut all) = SPARES.try_lock()
         && all.1 + buffer.capacity() <= TOTAL_BYTES_MAX
