@@ -56,7 +56,7 @@ def send(form: str, count: int, endpoint: str) -> float:
         socket.connect(endpoint)
         for _ in range(count // BATCH):
             for _ in range(BATCH):
-                socket.send(ARRAY, copy=False)
+                socket.send(ARRAY.data, copy=False)
             socket.recv()
         return process_time() - begun
     with w.Engine() as engine:
