@@ -88,8 +88,8 @@ impl<'a> Object<'a> {
 
     /// Adds bytes as a text, or null. If they are no UTF-8, a second field has them exactly.
     #[inline]
-    pub fn text(&mut self, name: &str, bytes: Option<impl AsRef<[u8]>>) {
-        match bytes.as_ref().map(AsRef::as_ref) {
+    pub fn text(&mut self, name: &str, bytes: Option<&(impl AsRef<[u8]> + ?Sized)>) {
+        match bytes.map(AsRef::as_ref) {
             None => self.value(name, &()),
             Some(bytes) if append_text(self.key(name, ""), bytes) => {}
             Some(bytes) => append_base64(self.key(name, "_base64"), bytes),

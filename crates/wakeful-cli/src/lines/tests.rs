@@ -127,7 +127,7 @@ fn each_byte_of_a_record_is_written_as_in_any_other_line() {
     for byte in 0..0x80 {
         let mut out = Vec::new();
         let mut line = json::Object::begin(&mut out);
-        line.text("text", Some([b'a', byte]));
+        line.text("text", Some(&[b'a', byte]));
         line.end();
         assert_eq!(out, written(&json!({ "text": format!("a{}", char::from(byte)) })).as_bytes());
     }
