@@ -17,7 +17,7 @@ use crate::text::printable;
 /// A pipe in which a poll has found room takes this many bytes without blocking.
 const PIPE_BYTES: usize = if cfg!(target_os = "linux") { 4_096 } else { 512 };
 const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
-/// How long a reader may take nothing after a signal.
+/// How long a reader may make no room after a signal. The time of a drain counts.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why standard output takes no more.
@@ -29,7 +29,7 @@ pub enum Failed {
     /// The same, but the command has not sent all of its input.
     #[error("standard output was closed before the end of the input")]
     ClosedEarly,
-    #[error("the reader of standard output takes nothing, so the last output is lost")]
+    #[error("the reader of standard output makes no room, so the last output is lost")]
     Unread,
     #[error("cannot write to standard output: {0}")]
     Io(io::Error),
@@ -137,11 +137,13 @@ fn write(
             Err(error) if !matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) => {
                 return Err(Failed::Io(error));
             }
-            _ if signals::caught().is_none() => {}
-            _ if full_since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT => {
-                return Err(Failed::Unread);
+            _ if signals::caught().is_none() && signals::wanted_drain().is_none() => {}
+            _ => {
+                let has_waited = full_since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT;
+                if has_waited && signals::caught().is_some() {
+                    return Err(Failed::Unread);
+                }
             }
-            _ => {}
         }
         if !bytes.is_empty() {
             waiting();

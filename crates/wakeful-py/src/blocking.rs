@@ -267,8 +267,22 @@ impl Events {
         this
     }
 
-    fn __next__<'py>(this: &Bound<'py, Self>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let (py, Self { engine, end }) = (this.py(), this.get());
+    fn __next__<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        match self.next(py) {
+            // Another thread has closed the engine in the midst of the call.
+            Err(error)
+                if error.is_instance_of::<errors::ClosedError>(py) && !self.engine.get().0.is_forked() =>
+            {
+                Ok(None)
+            }
+            next => next,
+        }
+    }
+}
+
+impl Events {
+    fn next<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let Self { engine, end } = self;
         let shared = &engine.get().0;
         while !shared.is_closed() {
             if let Some(event) = engine::take(engine.bind(py).as_super(), *end)? {

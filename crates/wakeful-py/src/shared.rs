@@ -386,7 +386,12 @@ impl Shared {
     }
 
     /// Refuses all further calls, and waits for the backlog. Fails if a signal handler raises.
-    pub(crate) fn linger(&self, py: Python<'_>, timeout: Option<Duration>) -> PyResult<Step> {
+    pub(crate) fn linger(
+        &self,
+        py: Python<'_>,
+        timeout: Option<Duration>,
+        is_interrupted: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Step> {
         self.begin_close();
         // Whoever else gets the lock from now on sees the close, and does not wait. Only a second close waits for it.
         self.waker.wake();
@@ -406,18 +411,33 @@ impl Shared {
                 return Ok(step);
             }
             py.check_signals()?;
+            if let Some(is_interrupted) = is_interrupted
+                && is_interrupted.call0()?.is_truthy()?
+            {
+                self.limit_close(Duration::ZERO);
+            }
         }
     }
 
     /// Waits for the backlog, stops the engine, and frees all that it holds. Any thread may call this. Returns the
     /// number of messages that were never confirmed.
     pub(crate) fn close(self: &Arc<Self>, py: Python<'_>, timeout: Option<Duration>) -> PyResult<u64> {
+        self.close_unless(py, timeout, None)
+    }
+
+    /// Closes, but waits no longer once `is_interrupted()` is true.
+    pub(crate) fn close_unless(
+        self: &Arc<Self>,
+        py: Python<'_>,
+        timeout: Option<Duration>,
+        is_interrupted: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<u64> {
         if self.is_forked() {
             // The fork may have copied the engine in the middle of a turn, so not even its destructor may run.
             std::mem::forget(Arc::clone(self));
             return Ok(0);
         }
-        let signalled = self.linger(py, timeout);
+        let signalled = self.linger(py, timeout, is_interrupted);
         let (unconfirmed, lines) = py.detach(|| {
             let mut guard = lock(&self.state);
             let (unconfirmed, lines) = guard.take().map_or_default(|state| closing::finish(*state));

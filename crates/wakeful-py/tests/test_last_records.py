@@ -178,14 +178,14 @@ def test_the_last_packets_of_a_dialler_reach_a_listener_that_reads_late(make: Ma
 def test_a_close_warns_of_a_dialled_session_that_ends_before_its_packets_have_left(
     make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
-    listener, dialler = make(), make(thread=True)
+    listener, dialler = make(thread=True), make(thread=True)
     dialler.dial_session("panel", listener.listen_sessions("panels", ANY))
     accepted = until(listener, w.SessionOpened).session
     session = until(dialler, w.SessionOpened).session
     with pytest.raises(w.WouldBlockError):
         for _ in range(100_000):
-            dialler.send(session, w.Packet("frame", bytes(16 << 10)), timeout=0.2)
-    # The listener's inbox fills, so it reads no further, and the reset finds packets that wait.
+            dialler.send(session, w.Packet("frame", bytes(16 << 10)), timeout=1)
+    # The listener's inbox is full, so it reads no further, and the reset finds packets that wait.
     threading.Timer(1, listener.reset_session, [accepted]).start()
     dialler.close()
     assert "sessions may have missed their last packets: 1" in caplog.text

@@ -63,7 +63,7 @@ def test_a_worker_that_returns_delivers_what_it_has_sent(make: Make, tmp_path: P
 
 
 SENDING_TASK = f"""
-    import asyncio, signal, time
+    import asyncio, contextlib, signal, time
     signal.signal(signal.SIGINT, signal.default_int_handler)
     case = sys.argv[2]
 
@@ -82,9 +82,16 @@ SENDING_TASK = f"""
         await sent.wait()
         print("sent")
         for _ in range(case.count("cancel")):
-            task.cancel()
+            task.cancel("of one scope" if "scope" in case else None)
             await asyncio.sleep(0.1)
-        await task
+        if case == "unheard":
+            # A task group cancels its tasks only once, whatever happens to its own task.
+            task.cancel()
+            while not task.done():
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.wait([task])
+        if case != "left":
+            await task
 
     try:
         asyncio.run(main())
@@ -106,7 +113,10 @@ def test_a_cancelled_async_task_delivers_what_it_has_sent(make: Make) -> None:
     [
         ("cancel", False, "CancelledError"),
         ("cancel, cancel", False, "CancelledError"),
+        ("cancel, cancel a scope", False, "CancelledError"),
         ("cancel", True, "KeyboardInterrupt"),
+        ("left", True, "KeyboardInterrupt"),
+        ("unheard", True, "KeyboardInterrupt"),
         ("closing", True, "KeyboardInterrupt"),
         ("waiting", True, "KeyboardInterrupt"),
     ],
@@ -127,7 +137,7 @@ def test_an_async_close_that_makes_slow_progress_is_given_up(
                 process.send_signal(signal.SIGINT)
             time.sleep(0.05)
         # The receiver takes at most 200 messages in 10 s, and all in 150 s.
-        assert 100 < taken < 600 if (case, error) == ("cancel", "CancelledError") else taken < 100
+        assert 100 < taken < 600 if error == "CancelledError" and case != "cancel, cancel" else taken < 100
         status, output = ending(process)
         assert status == 0 and "never confirmed" in output and error in output, output
 
@@ -151,6 +161,25 @@ def test_a_handler_of_logging_can_still_send_at_the_exit(make: Make) -> None:
     with program(source, server.serve("jobs", ANY)) as process:
         receive_all(server, 150)
         assert ending(process) == (0, "")
+
+
+def test_a_forked_worker_does_not_repeat_the_buffered_lines_of_its_parent() -> None:
+    source = """
+        import logging.handlers, multiprocessing
+        logger = logging.getLogger("program")
+        logger.addHandler(logging.handlers.MemoryHandler(100, target=logging.StreamHandler(sys.stdout)))
+        logger.warning("once")
+
+        def work():
+            global engine
+            engine = w.Engine()
+
+        worker = multiprocessing.get_context("fork").Process(target=work)
+        worker.start()
+        worker.join()
+    """
+    with program(source) as process:
+        assert ending(process) == (0, "once\n")
 
 
 @pytest.mark.parametrize("thread", ["", "thread"])

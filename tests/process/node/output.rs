@@ -87,7 +87,7 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
         client.signal(signal);
         let output = client.end_unread();
         assert_eq!(output.status.code(), Some(1));
-        assert_eq!(String::from_utf8(output.stderr).unwrap().contains("takes nothing"), !shares_errors);
+        assert_eq!(String::from_utf8(output.stderr).unwrap().contains("makes no room"), !shares_errors);
         assert_eq!(server.next("lost")["reason"], "Orderly");
     });
 }

@@ -36,15 +36,10 @@ def _release(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-def _is_interrupted() -> bool:
-    """Returns whether Ctrl-C ends the program. asyncio makes that a cancellation like any other.
-
-    `asyncio.run` cancels the main task from its handler of SIGINT. Without that handler, it cancels all tasks while it
-    handles `KeyboardInterrupt`, which only a callback of the loop can see.
-    """
+def _interrupts() -> int:
+    """Returns how often `asyncio.run` has made Ctrl-C a cancellation of the main task, which looks like any other."""
     handler = getattr(signal.getsignal(signal.SIGINT), "func", None)
-    runner = getattr(handler, "__self__", None)
-    return getattr(runner, "_interrupt_count", 0) > 0 or isinstance(sys.exc_info()[1], KeyboardInterrupt)
+    return getattr(getattr(handler, "__self__", None), "_interrupt_count", 0)
 
 
 class _Line(OrderedDict[object, "asyncio.Future[None]"]):
@@ -185,22 +180,7 @@ class AsyncEngine(BaseEngine):
 
         If its task is cancelled, the close goes on in the background. Ctrl-C ends it at once.
         """
-        if self._is_forked:
-            return 0
-        if self._bell >= 0 and not self._loop.is_closed():
-            self._check_loop()
-            self._begin_close(timeout)
-            self._leave_loop()
-        try:
-            closing = asyncio.get_running_loop().run_in_executor(None, self._close, timeout)
-        except RuntimeError:
-            # No executor takes work once the main thread has returned.
-            return self._close(timeout)
-        try:
-            return await asyncio.shield(closing)
-        except asyncio.CancelledError:
-            asyncio.get_running_loop().call_soon(self._give_up_if_interrupted)
-            raise
+        return await self._close_in_executor(timeout, is_cancelled=False)
 
     async def __aenter__(self) -> Self:
         self._check_open()
@@ -213,13 +193,42 @@ class AsyncEngine(BaseEngine):
         self._limit_close(_CANCELLED_CLOSE)
         asyncio.get_running_loop().call_soon(self._give_up_if_interrupted)
         try:
-            await self.close()
+            await self._close_in_executor(None, is_cancelled=True)
+        except asyncio.CancelledError as again:
+            # anyio repeats one cancellation, with its message, at each wait.
+            if not again.args or again.args != error.args:
+                self._limit_close(0)
+            raise
+
+    async def _close_in_executor(self, timeout: float | None, *, is_cancelled: bool) -> int:
+        if self._is_forked:
+            return 0
+        if self._bell >= 0 and not self._loop.is_closed():
+            self._check_loop()
+            self._begin_close(timeout)
+            self._leave_loop()
+        loop, earlier = asyncio.get_running_loop(), _interrupts()
+
+        def is_interrupted() -> bool:
+            # `asyncio.run` closes its loop before the executor is idle only if Ctrl-C cuts its clean-up short.
+            if loop.is_closed():
+                return is_cancelled or isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
+            return _interrupts() > earlier
+
+        try:
+            closing = loop.run_in_executor(None, self._close, timeout, is_interrupted)
+        except RuntimeError:
+            # No executor takes work once the main thread has returned.
+            return self._close(timeout)
+        try:
+            return await asyncio.shield(closing)
         except asyncio.CancelledError:
-            self._limit_close(0)
+            loop.call_soon(self._give_up_if_interrupted)
             raise
 
     def _give_up_if_interrupted(self) -> None:
-        if _is_interrupted():
+        """Ends the close if Ctrl-C has caused a cancellation. Only a callback of the loop sees what the loop handles."""
+        if _interrupts() or isinstance(sys.exc_info()[1], KeyboardInterrupt):
             self._limit_close(0)
 
     def _close_aside(self) -> None:

@@ -15,7 +15,7 @@ _watches_workers = False
 
 def close_all() -> None:
     try:
-        if _native.has_engines():
+        if _native.has_engines() and not _is_forked_worker():
             _flush_logs()
     finally:
         _native.close_all()
@@ -44,10 +44,14 @@ def _add_finalizer(util: ModuleType) -> None:
     util.Finalize(None, _end_worker, exitpriority=_LAST)
 
 
-def _end_worker() -> None:
-    import multiprocessing
+def _is_forked_worker() -> bool:
+    """`logging` flushes nothing in such a worker, whose handlers may hold copies of its parent's lines."""
+    module = sys.modules.get("multiprocessing")
+    return module is not None and module.parent_process() is not None and module.get_start_method() != "spawn"
 
-    if multiprocessing.parent_process() is None or multiprocessing.get_start_method() == "spawn":
+
+def _end_worker() -> None:
+    if not _is_forked_worker():
         return
     if _other_threads():
         # Before Python 3.13, a worker joins its threads only after its finalizers. It joins this one too.
