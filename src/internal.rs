@@ -40,9 +40,9 @@ pub fn has_deferred(engine: &Engine) -> bool {
     engine.has_deferred()
 }
 
-/// Lets a helper turn the engine for a host that may hang. While that `is_absent`, probes stay unanswered, so that its peers can still judge it.
+/// Lets a helper turn the engine for a host that may hang. While that `is_absent`, its peers can still judge it, and no feed is read.
 pub fn set_absent(engine: &mut Engine, is_absent: bool) {
-    crate::protocol::lifecycle::set_absent(&mut engine.outbox().core, is_absent);
+    crate::protocol::absence::set(&mut engine.outbox().core, is_absent);
 }
 
 /// Returns [`Counters::published_dropped`](crate::Counters::published_dropped), which a handler of `Event::Stopped` cannot get from a snapshot.

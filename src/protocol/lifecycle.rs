@@ -74,18 +74,6 @@ pub(crate) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) 
     }
 }
 
-/// Notes whether the host is absent. When it returns, the probes that have come meanwhile are answered.
-pub(crate) fn set_absent(core: &mut Core, is_absent: bool) {
-    core.host.is_absent = is_absent;
-    let is_due = |it: &Connection| !is_absent && it.control.is_ack_withheld && !it.awaits_sweep();
-    for index in core.table.iter().filter(|(_, it)| is_due(it)).map(|(index, _)| index).collect::<Vec<_>>() {
-        if let Some(connection) = core.table.get_mut(index) {
-            connection.control.is_ack_withheld = false;
-        }
-        send_control(core, index, Control::Ack);
-    }
-}
-
 /// Sends a probe that is due. If the socket is full, the probe stays queued, and `liveness` learns that the peer has
 /// not been asked yet.
 pub(crate) fn send_probe(core: &mut Core, index: ConnectionIx, id: u64) {

@@ -6,6 +6,7 @@
 //!
 //! `tests/source_rules/main.rs` keeps the files in an order: a file imports only from files before it.
 
+pub(crate) mod absence;
 mod accepting;
 pub(crate) mod calls;
 pub(crate) mod certificates;

@@ -54,6 +54,7 @@ fn act(core: &mut Core, due: Option<Due>) {
             lifecycle::send_probe(core, index, id);
             lifecycle::repeat_update_on_completion(core, index);
         }
+        Some(Due::Beacon { .. }) if core.host.is_absent => core.host.owes_beacons = true,
         Some(Due::Beacon { owner }) => publishing::beacon(core, TopologyIx::of_number(owner)),
         Some(Due::Verdict { owner, silence }) => {
             lifecycle::deadline_passed(core, ConnectionIx::of_number(owner), silence);

@@ -21,8 +21,10 @@ pub(crate) struct HostStatus {
     /// Whether the engine is being dropped.
     pub(crate) is_dropped: bool,
     pub(crate) pressure: Pressure,
-    /// Whether a helper turns the engine in place of a host that may hang, so that no probe may be answered.
+    /// Whether a helper turns the engine in place of a host that may hang, so that it must give no sign of life, and read no feed.
     pub(crate) is_absent: bool,
+    /// Whether a beacon has been withheld meanwhile.
+    pub(crate) owes_beacons: bool,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.
     pub(crate) undone: Option<Unfinished>,
     /// The deadline of the drain that has ended in the stop. The last events may still wait for the host.
@@ -40,6 +42,7 @@ impl HostStatus {
         is_dropped: false,
         pressure: Pressure::Running,
         is_absent: false,
+        owes_beacons: false,
         undone: None,
         left_by: None,
         outcome: Outcome::Open,

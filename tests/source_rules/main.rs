@@ -35,7 +35,7 @@ const ORDER: [(&str, &str); 12] = [
     (
         "src/protocol",
         "certificates retransmission hints shedding plain strangers transfer lifecycle closing/last_call closing/notices calls deadlines session \
-         accepting time_outs fanout flushing handshake closing receiving timers tasks",
+         accepting time_outs fanout flushing handshake closing receiving timers absence tasks",
     ),
     ("src/layer", "spares source shares answers goal start waiting"),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),

@@ -66,7 +66,10 @@ impl Engine {
             if shared.is_closed() {
                 return Ok(false);
             }
-            let has_events = shared.with(|state| state.inbox.len() > 0)?;
+            let has_events = match shared.with(|state| state.inbox.len() > 0) {
+                Err(_) if shared.is_closed() && !shared.is_forked() => return Ok(false),
+                has_events => has_events?,
+            };
             if shared.is_woken.swap(false, SeqCst) || has_events || left == Some(Duration::ZERO) {
                 return Ok(has_events);
             }

@@ -18,6 +18,13 @@ use crate::values::{Packet, Peer, Session, Target};
 
 /// A call without a time-out waits so long for a peer to become ready.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
+/// The calls of an interpreter that exits share one such wait.
+static EXIT_BEGUN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+
+#[pyfunction]
+pub(crate) fn begin_exit() {
+    EXIT_BEGUN.get_or_init(now);
+}
 
 enum Destination<'a> {
     Channel(&'a str),
@@ -185,6 +192,7 @@ impl<'a, 'py> Call<'a, 'py> {
             SendError::WouldBlock | SendError::TooManyRequests => left,
             SendError::RouteNotConnected(_) if !is_fixed => {
                 let since = *wait.unrouted.insert(unrouted.unwrap_or_else(now));
+                let since = EXIT_BEGUN.get().map_or(since, |begun| since.min(*begun));
                 left.or(Some(ROUTE_WAIT.saturating_sub(now() - since)))
             }
             _ => Some(Duration::ZERO),

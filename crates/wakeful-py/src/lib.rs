@@ -27,7 +27,6 @@ mod state;
 mod sync;
 mod values;
 mod waiters;
-mod witness;
 
 #[pyo3::pymodule(gil_used = false)]
 mod _native {
@@ -37,6 +36,8 @@ mod _native {
     use crate::answers::{Request, SessionRequest};
     #[pymodule_export]
     use crate::blocking::{Engine, Events};
+    #[pymodule_export]
+    use crate::calls::begin_exit;
     #[pymodule_export]
     use crate::calls::{Topic, Wait};
     #[pymodule_export]

@@ -21,7 +21,6 @@ use crate::closing::{self, Linger, Step};
 use crate::state::{self, State};
 use crate::sync::lock;
 use crate::waiters::Want;
-use crate::witness::Witness;
 use crate::{errors, logs};
 
 mod helper;
@@ -126,7 +125,7 @@ impl Shared {
         abandoned: Sender<w::ReplyToken>,
         has_thread: bool,
     ) -> PyResult<Arc<Self>> {
-        state.inbox.witness = (!has_thread).then(Witness::shared);
+        state.inbox.may_suggest_thread = !has_thread;
         let shared = Arc::new_cyclic(|this| Self {
             waker: state.engine.waker(),
             state: Mutex::new(Some(Box::new(state))),

@@ -68,6 +68,8 @@ pub(crate) struct State {
     /// When the last turn was that answered probes, and whether the later ones did not.
     pub(crate) present_at: Instant,
     is_absent: bool,
+    /// How many events the program had taken by then.
+    taken_at_turn: u64,
     called_at: Instant,
     burst: u32,
     /// How many calls have sent a record, or have tried to.
@@ -105,6 +107,7 @@ impl State {
             turned_at: now,
             present_at: now,
             is_absent: false,
+            taken_at_turn: 0,
             called_at: now,
             burst: 0,
             calls: 0,
@@ -115,8 +118,9 @@ impl State {
     /// Waits for work, and does it.
     pub(crate) fn step(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
         self.set_absent(false);
+        let begun = now();
         self.wait(timeout)?;
-        self.turn(None)
+        self.turn_after(Some(begun), None)
     }
 
     /// Does the same for an event loop that is blocked. Probes stay unanswered until its own next turn, so that its peers notice if it hangs.
@@ -130,7 +134,7 @@ impl State {
     fn set_absent(&mut self, is_absent: bool) {
         if std::mem::replace(&mut self.is_absent, is_absent) != is_absent {
             set_absent(&mut self.engine, is_absent);
-            self.inbox.suggest_thread(now() - self.present_at);
+            self.suggest_thread(now() - self.present_at);
         }
     }
 
@@ -142,7 +146,50 @@ impl State {
     /// Runs one turn, or as many as the budget and the inbox allow.
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         self.set_absent(false);
-        self.run_turns(budget).inspect(|()| self.present_at = self.turned_at)
+        self.turn_after(None, budget)
+    }
+
+    /// `waited_since` is the beginning of the engine's own wait before this turn.
+    fn turn_after(
+        &mut self,
+        waited_since: Option<Instant>,
+        budget: Option<Duration>,
+    ) -> Result<(), w::IoError> {
+        self.run_turns(budget)?;
+        if let Some(stall) = self.inbox.stall.take() {
+            self.explain_stall(stall, waited_since);
+        }
+        (self.present_at, self.taken_at_turn) = (self.turned_at, self.inbox.departed);
+        Ok(())
+    }
+
+    /// A thread cannot help a process that was stopped. That is the cause of a stall within the engine's wait. An event loop waits
+    /// unseen, so there only an event in the hands of the program shows that it was at work.
+    #[cold]
+    fn explain_stall(&mut self, stall: Duration, waited_since: Option<Instant>) {
+        if self.bell.is_none() || self.inbox.departed > self.taken_at_turn {
+            self.suggest_thread(
+                waited_since.map_or(stall, |begun| begun.saturating_duration_since(self.present_at)),
+            );
+        } else if stall >= w::PEER_DEADLINE && self.inbox.may_suggest_thread {
+            log::warn!(
+                target: "wakeful::hint",
+                "the event loop did not run the engine for {stall:.0?}, and peers give up after 10 to 15 s; either a \
+                 task has blocked the loop, or the process was stopped"
+            );
+        }
+        self.has_hint |= logs::collect(&mut self.lines);
+    }
+
+    /// Gives the hint about `thread=True` if the program was away so long that every peer has given up.
+    fn suggest_thread(&mut self, away: Duration) {
+        if away >= w::PEER_DEADLINE && std::mem::take(&mut self.inbox.may_suggest_thread) {
+            log::warn!(
+                target: "wakeful::hint",
+                "the program did not run the engine for {away:.0?}, and peers give up after 10 to 15 s; create the \
+                 engine with `thread=True` if the program sleeps or computes between its calls"
+            );
+        }
     }
 
     fn run_turns(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {

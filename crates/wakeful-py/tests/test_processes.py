@@ -259,6 +259,62 @@ def test_the_backlog_of_a_blocked_async_loop_arrives_and_the_loop_is_still_judge
         assert until(server, w.Lost).reason == "noAnswer"
 
 
+def test_the_helper_of_a_blocked_async_loop_reads_no_feed_and_sends_no_beacon(make: Make) -> None:
+    source = """
+        import asyncio, time
+
+        async def main():
+            engine = w.AsyncEngine(queue_frames_max=10_000, inbox_records_max=10)
+            engine.connect("jobs", sys.argv[1])
+            engine.subscribe("ticks", sys.argv[2])
+            print(engine.bind_publisher("own", "tcp://127.0.0.1:0"))
+            await anext(event async for event in engine if isinstance(event, w.Published))
+            for _ in range(3000):
+                await engine.send("jobs", bytes(1024))
+            print("sent")
+            time.sleep(2)
+            print(sum(float(it.split()[-1]) for it in engine.metrics().splitlines() if it.startswith(sys.argv[3])))
+            time.sleep(60)
+
+        asyncio.run(main())
+    """
+    server, peer = make(thread=True), make(thread=True)
+    endpoints = server.serve("jobs", ANY), peer.bind_publisher("ticks", ANY, retain_latest=1 << 20)
+    with program(source, *endpoints, "wakeful_received_records_total") as process:
+        peer.subscribe("own", line(process))
+        until(peer, w.PublisherReady)
+        peer.publish("ticks", "tick", b"first")
+        assert line(process) == "sent"
+        blocked_at = time.monotonic()
+        time.sleep(0.5)
+        for _ in range(1000):
+            peer.publish("ticks", "tick", b"later")
+        assert float(line(process)) < 1000
+        until(peer, w.PublisherLost)
+        # With the helper's beacons, it would take at least 25 s.
+        assert time.monotonic() - blocked_at < 23
+
+
+def test_the_buffered_lines_of_an_exit_share_one_wait_for_a_peer(tmp_path: Path) -> None:
+    source = """
+        import contextlib, logging.handlers
+
+        class Shipper(logging.Handler):
+            def emit(self, record):
+                with contextlib.suppress(w.Error):
+                    engine.send("jobs", b"line")
+
+        engine = w.Engine()
+        engine.connect("jobs", sys.argv[1])
+        logger = logging.getLogger("program")
+        logger.addHandler(logging.handlers.MemoryHandler(100, target=Shipper()))
+        for _ in range(99):
+            logger.warning("line")
+    """
+    with program(source, f"ipc://{tmp_path}/nobody") as process:
+        assert ending(process)[0] == 0
+
+
 STALLER = """
     import asyncio, time
     case = sys.argv[1]

@@ -18,7 +18,7 @@ use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::arriving::Visit;
 use crate::protocol::fanout::feeds;
-use crate::protocol::fanout::subscribing;
+use crate::protocol::fanout::{standby, subscribing};
 use crate::protocol::{flushing, session};
 use crate::rotation::{AccountKey, Offer, PassScope};
 use crate::state::Core;
@@ -136,7 +136,10 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
 fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, records: &mut Records) {
     // Opening a frame checks its sequence numbers, and may queue `Event::Gap`. That event must not overtake held
     // records, so a frame behind them stays unopened.
-    if !core.rotation.has_held(account) && subscribing::open_frame(core, index, &mut records.inbound) == 0 {
+    if !core.rotation.has_held(account)
+        && subscribing::open_frame(core, index, &mut records.inbound) == 0
+        && !standby::waits(core, index)
+    {
         return;
     }
     let bytes = first_record_bytes(core, index, &records.inbound) as u64;

@@ -116,7 +116,7 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
 
 /// Stops or resumes reading from a publisher, as its subscriber demands. Returns whether the connection is paused.
 fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
-    let Core { table, topologies, rotation, liveness, watch, .. } = core;
+    let Core { table, topologies, rotation, liveness, watch, host, .. } = core;
     let moment = watch.moment();
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
@@ -124,7 +124,8 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(Connection { feed: Some(feed), topology, check, is_paused, .. }) = table.get_mut(index) else {
         return false;
     };
-    if *is_paused || feed.waits() || topologies.get(*topology).pressure == Pressure::Paused {
+    if *is_paused || feed.waits() || host.is_absent || topologies.get(*topology).pressure == Pressure::Paused
+    {
         rotation.stop_reading(key);
         let time_left =
             check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);

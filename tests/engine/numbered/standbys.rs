@@ -98,3 +98,20 @@ fn a_standby_that_waits_through_a_long_pause_is_not_lost_and_goes_on_afterwards(
     pass_all(&mut [&mut scene.source, &mut scene.sink], s(40), ms(500));
     assert_eq!(scene.assert_whole(), 0);
 }
+
+#[test]
+fn a_standby_does_not_wait_in_a_drain_and_so_does_not_hold_up_its_publisher() {
+    let Scene { mut source, mut sink, second: _second, .. } = Scene::with_backlog(subscriber(true));
+    (0..1_000).for_each(|_| publish(&mut source, "ta", &"x".repeat(20_000)));
+    sink.engine.drain(s(60)).unwrap();
+    let mut handled = 0;
+    while source.engine.snapshot().subscribers.iter().any(|it| it.queued > 0) {
+        assert!(handled < RECORDS, "the publisher still waits");
+        let mut slow = host_fn(|_, _| {
+            handled += 1;
+            wakeful_testkit::spend(ms(5));
+        });
+        let _ = (source.turn(), sink.engine.turn_at(sink.now, &mut slow));
+        wakeful_testkit::arrive();
+    }
+}

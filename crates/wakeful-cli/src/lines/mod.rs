@@ -197,6 +197,14 @@ impl Lines {
         if !matches!(self.form, Form::Payloads { .. }) {
             Stamped { at_ms: ms(self.began.elapsed()), about, line }.append_to(&mut self.waiting);
             self.flush();
+        } else if matches!(
+            line,
+            Line::Refused { .. } | Line::PublisherLost { .. } | Line::Names { .. } | Line::Registry { .. }
+        ) {
+            let mut trouble = Vec::new();
+            Stamped { at_ms: ms(self.began.elapsed()), about, line }.append_to(&mut trouble);
+            self.flush();
+            output::print_error(&trouble);
         }
     }
 }

@@ -16,6 +16,7 @@ _watches_workers = False
 def close_all() -> None:
     try:
         if _native.has_engines() and not _is_forked_worker():
+            _native.begin_exit()
             _flush_logs()
     finally:
         _native.close_all()

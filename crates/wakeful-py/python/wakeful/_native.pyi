@@ -22,6 +22,7 @@ __all__ = [
     "Tls",
     "Topic",
     "Wait",
+    "begin_exit",
     "close_all",
     "has_engines",
 ]  # fmt: skip
@@ -171,6 +172,7 @@ class _DiallerOptions(_Sessions, total=False):
     path: str
 
 def close_all() -> None: ...
+def begin_exit() -> None: ...
 def has_engines() -> bool: ...
 
 @final

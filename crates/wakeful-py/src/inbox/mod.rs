@@ -17,13 +17,11 @@ use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, 
 
 use self::pauses::{Pauses, Slowed};
 use self::requests::{Requests, Sender};
-use crate::clock::now;
 use crate::content::Copied;
 use crate::events::Origin;
 use crate::notices::{Field, Notice};
 use crate::process::Process;
 use crate::values::Packet;
-use crate::witness::Witness;
 
 /// A woken thread can wait long for the GIL. Only a signal handler that waits for its own interrupted call needs the looks.
 const RULES: Rules = Rules { look_interval: Duration::from_millis(100), lets_pass: true };
@@ -106,7 +104,7 @@ pub(crate) struct Inbox {
     /// How many items have left, which is the number of the first.
     popped: u64,
     /// How many events of any kind have been taken or declined.
-    departed: u64,
+    pub(crate) departed: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
     /// A record with a number is listed twice: for its connection, and for its run.
     latest: HashMap<u64, u64>,
@@ -136,8 +134,10 @@ pub(crate) struct Inbox {
     pub(crate) unsent: Answers,
     /// Whether the engine has a strict budget.
     pub(crate) is_strict: bool,
-    /// For the hint about `thread=True`. `None` if the engine has a thread, or has given that hint.
-    pub(crate) witness: Option<Arc<Witness>>,
+    /// False if the engine has a thread, or has given the hint about one already.
+    pub(crate) may_suggest_thread: bool,
+    /// The stall that the present turn has reported.
+    pub(crate) stall: Option<Duration>,
     /// The calls that wait. Their tickets tell whom to wake.
     pub(crate) waiting: WaitQueue<()>,
     /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
@@ -180,7 +180,8 @@ impl Inbox {
             answers: Vec::new(),
             unsent: Answers::default(),
             is_strict: false,
-            witness: None,
+            may_suggest_thread: false,
+            stall: None,
             waiting: WaitQueue::new(RULES),
             wants_writable: false,
             is_stopped: false,
@@ -432,21 +433,9 @@ impl Inbox {
         }
     }
 
-    /// Gives the hint about `thread=True` after a stall so long that every peer has given up. A thread cannot help if the whole process stood still.
-    pub(crate) fn suggest_thread(&mut self, stall: Duration) {
-        let has_run = |witness: &mut Arc<Witness>| now() - witness.running_since() >= w::PEER_DEADLINE;
-        if stall >= w::PEER_DEADLINE && self.witness.take_if(has_run).is_some() {
-            log::warn!(
-                target: "wakeful::hint",
-                "the program did not run the engine for {stall:.0?}, and peers give up after 10 to 15 s; create the \
-                 engine with `thread=True` if the program sleeps or computes between its calls"
-            );
-        }
-    }
-
     fn notice(&mut self, event: &Event<'_>, outbox: &mut Outbox<'_>) {
         if let Event::Stalled { unwatched } = event {
-            self.suggest_thread(*unwatched + w::WATCH_STEP);
+            self.stall = Some(*unwatched + w::WATCH_STEP);
         }
         self.waiting.note(event);
         if self.unsent.note(event, outbox) || matches!(event, Event::Stopped { .. }) {

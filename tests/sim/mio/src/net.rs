@@ -62,6 +62,13 @@ impl TcpListener {
     }
 }
 
+/// No stand-in knows this number.
+impl std::os::fd::AsRawFd for TcpListener {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        0
+    }
+}
+
 impl Drop for TcpListener {
     fn drop(&mut self) {
         tcp::with(|network| {

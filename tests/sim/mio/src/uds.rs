@@ -37,6 +37,12 @@ impl UnixStream {
     }
 }
 
+impl std::os::fd::AsRawFd for UnixListener {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        match *self {}
+    }
+}
+
 impl std::os::fd::AsRawFd for UnixStream {
     fn as_raw_fd(&self) -> std::os::fd::RawFd {
         match *self {}
