@@ -66,7 +66,7 @@ impl Scene {
         for event in self.sink.events() {
             match event {
                 OwnedEvent::Published { parts, .. } => {
-                    self.taken.push(String::from_utf8(parts[0].to_vec()).unwrap())
+                    self.taken.push(String::from_utf8(parts[0].clone()).unwrap());
                 }
                 OwnedEvent::PublisherLost { .. } => lost += 1,
                 OwnedEvent::Gap { .. } => panic!("{event:?}"),
