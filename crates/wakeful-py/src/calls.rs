@@ -1,5 +1,6 @@
 //! One attempt to send a message, a request or a published record, and how long a refused call may wait. All forms use both.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PyTypeError;
@@ -18,12 +19,15 @@ use crate::values::{Packet, Peer, Session, Target};
 
 /// A call without a time-out waits so long for a peer to become ready.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
-/// The calls of an interpreter that exits share one such wait.
-static EXIT_BEGUN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+thread_local! {
+    /// The beginning of the one such wait that the calls of this thread share.
+    static SHARED_WAIT: Cell<Option<Instant>> = const { Cell::new(None) };
+}
 
+/// Lets the calls of this thread share one wait for a peer from now on, or ends that.
 #[pyfunction]
-pub(crate) fn begin_exit() {
-    EXIT_BEGUN.get_or_init(now);
+pub(crate) fn share_route_wait(is_shared: bool) {
+    SHARED_WAIT.set(is_shared.then(now));
 }
 
 enum Destination<'a> {
@@ -192,7 +196,7 @@ impl<'a, 'py> Call<'a, 'py> {
             SendError::WouldBlock | SendError::TooManyRequests => left,
             SendError::RouteNotConnected(_) if !is_fixed => {
                 let since = *wait.unrouted.insert(unrouted.unwrap_or_else(now));
-                let since = EXIT_BEGUN.get().map_or(since, |begun| since.min(*begun));
+                let since = SHARED_WAIT.get().unwrap_or(since);
                 left.or(Some(ROUTE_WAIT.saturating_sub(now() - since)))
             }
             _ => Some(Duration::ZERO),

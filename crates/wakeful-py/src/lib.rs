@@ -37,7 +37,7 @@ mod _native {
     #[pymodule_export]
     use crate::blocking::{Engine, Events};
     #[pymodule_export]
-    use crate::calls::begin_exit;
+    use crate::calls::share_route_wait;
     #[pymodule_export]
     use crate::calls::{Topic, Wait};
     #[pymodule_export]

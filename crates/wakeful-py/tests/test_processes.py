@@ -295,23 +295,30 @@ def test_the_helper_of_a_blocked_async_loop_reads_no_feed_and_sends_no_beacon(ma
         assert time.monotonic() - blocked_at < 23
 
 
-def test_the_buffered_lines_of_an_exit_share_one_wait_for_a_peer(tmp_path: Path) -> None:
+def test_the_buffered_lines_of_each_handler_share_one_wait_for_a_peer(make: Make, tmp_path: Path) -> None:
     source = """
         import contextlib, logging.handlers
 
         class Shipper(logging.Handler):
             def emit(self, record):
                 with contextlib.suppress(w.Error):
-                    engine.send("jobs", b"line")
+                    if self.name not in connected:
+                        connected.add(self.name)
+                        engine.connect("jobs" if self.name == sys.argv[1] else "dead", self.name)
+                    engine.send("jobs" if self.name == sys.argv[1] else "dead", b"line")
 
-        engine = w.Engine()
-        engine.connect("jobs", sys.argv[1])
-        logger = logging.getLogger("program")
-        logger.addHandler(logging.handlers.MemoryHandler(100, target=Shipper()))
+        engine, connected, logger = w.Engine(), set(), logging.getLogger("program")
+        # The last handler is flushed first.
+        for endpoint in sys.argv[1:]:
+            shipper = Shipper()
+            shipper.name = endpoint
+            logger.addHandler(logging.handlers.MemoryHandler(100, target=shipper))
         for _ in range(99):
             logger.warning("line")
     """
-    with program(source, f"ipc://{tmp_path}/nobody") as process:
+    server = make(thread=True)
+    with program(source, server.serve("jobs", ANY), f"ipc://{tmp_path}/nobody") as process:
+        receive_all(server, 99)
         assert ending(process)[0] == 0
 
 

@@ -104,7 +104,11 @@ fn raw_prints_only_payloads_and_reports_gaps_on_standard_error() {
         Node::publisher("--publish t=héllo --flood --queue-bytes 16K --transport direct");
     let subscribe =
         |more| Call::start(&format!("subscriber --channel ticks --connect {at} --raw {more}"), b"");
-    assert_eq!(subscribe("--count 3").succeeds(), "héllo\n".repeat(3).as_bytes());
+    let counted = subscribe("--count 3").end();
+    assert!(counted.status.success() && counted.stdout == "héllo\n".repeat(3).as_bytes());
+    assert!(!String::from_utf8(counted.stderr).unwrap().contains("publisher_lost"));
+    let refused = Call::start(&format!("subscriber --channel other --connect {at} --raw --for 2"), b"").end();
+    assert!(refused.stdout.is_empty() && String::from_utf8(refused.stderr).unwrap().contains("\"refused\""));
     let mut stalled = subscribe("");
     publisher.until(|seen| seen["subscribers"][0]["dropped"].as_u64() > Some(0));
     let output = BufReader::new(stalled.stdout.take().unwrap());

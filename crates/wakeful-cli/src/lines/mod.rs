@@ -58,6 +58,16 @@ pub enum Line<'a> {
     Stopped { replies: usize, requests: usize, drain_complete: bool },
 }
 
+impl Line<'_> {
+    /// Returns whether it tells why records do not come. `Stopped` is the node's own stop.
+    fn is_trouble(&self) -> bool {
+        match self {
+            Self::PublisherLost { reason } => reason != "Stopped",
+            _ => matches!(self, Self::Refused { .. } | Self::Names { .. } | Self::Registry { .. }),
+        }
+    }
+}
+
 /// Whom a line is about.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -197,10 +207,7 @@ impl Lines {
         if !matches!(self.form, Form::Payloads { .. }) {
             Stamped { at_ms: ms(self.began.elapsed()), about, line }.append_to(&mut self.waiting);
             self.flush();
-        } else if matches!(
-            line,
-            Line::Refused { .. } | Line::PublisherLost { .. } | Line::Names { .. } | Line::Registry { .. }
-        ) {
+        } else if line.is_trouble() {
             let mut trouble = Vec::new();
             Stamped { at_ms: ms(self.began.elapsed()), about, line }.append_to(&mut trouble);
             self.flush();

@@ -92,6 +92,7 @@ class AsyncEngine(BaseEngine):
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0
         self._yield_at = 0.0
+        self._earlier_interrupts = _interrupts()
         self._callbacks = _Callbacks(self)
         self._descriptor, self._bell = self._descriptors()
         self._loop.add_reader(self._descriptor, self._callbacks.turn)
@@ -228,7 +229,7 @@ class AsyncEngine(BaseEngine):
 
     def _give_up_if_interrupted(self) -> None:
         """Ends the close if Ctrl-C has caused a cancellation. Only a callback of the loop sees what the loop handles."""
-        if _interrupts() or isinstance(sys.exc_info()[1], KeyboardInterrupt):
+        if _interrupts() > self._earlier_interrupts or isinstance(sys.exc_info()[1], KeyboardInterrupt):
             self._limit_close(0)
 
     def _close_aside(self) -> None:

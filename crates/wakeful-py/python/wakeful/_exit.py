@@ -15,10 +15,11 @@ _watches_workers = False
 
 def close_all() -> None:
     try:
-        if _native.has_engines() and not _is_forked_worker():
-            _native.begin_exit()
+        # `logging` flushes nothing in a forked worker, whose handlers may hold copies of its parent's lines.
+        if _native.has_engines() and _start_method() != "fork":
             _flush_logs()
     finally:
+        _native.share_route_wait(False)
         _native.close_all()
 
 
@@ -26,6 +27,8 @@ def _flush_logs() -> None:
     """Flushes as `logging.shutdown` does, which runs too late for a handler that sends. The handlers stay open."""
     for reference in reversed(logging._handlerList[:]):  # type: ignore[attr-defined]
         if (handler := reference()) is not None and getattr(handler, "flushOnClose", True):
+            # Otherwise each line would wait for a collector that is down.
+            _native.share_route_wait(True)
             # `logging.shutdown` flushes again, and reports what is worth it.
             with suppress(Exception):
                 handler.flush()
@@ -45,14 +48,14 @@ def _add_finalizer(util: ModuleType) -> None:
     util.Finalize(None, _end_worker, exitpriority=_LAST)
 
 
-def _is_forked_worker() -> bool:
-    """`logging` flushes nothing in such a worker, whose handlers may hold copies of its parent's lines."""
+def _start_method() -> str | None:
+    """Returns how `multiprocessing` has started this process, if it has."""
     module = sys.modules.get("multiprocessing")
-    return module is not None and module.parent_process() is not None and module.get_start_method() != "spawn"
+    return module.get_start_method() if module and module.parent_process() else None
 
 
 def _end_worker() -> None:
-    if not _is_forked_worker():
+    if _start_method() in (None, "spawn"):
         return
     if _other_threads():
         # Before Python 3.13, a worker joins its threads only after its finalizers. It joins this one too.

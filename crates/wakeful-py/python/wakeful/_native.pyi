@@ -22,9 +22,9 @@ __all__ = [
     "Tls",
     "Topic",
     "Wait",
-    "begin_exit",
     "close_all",
     "has_engines",
+    "share_route_wait",
 ]  # fmt: skip
 
 VERSION: str
@@ -172,7 +172,7 @@ class _DiallerOptions(_Sessions, total=False):
     path: str
 
 def close_all() -> None: ...
-def begin_exit() -> None: ...
+def share_route_wait(is_shared: bool) -> None: ...
 def has_engines() -> bool: ...
 
 @final
