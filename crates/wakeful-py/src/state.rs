@@ -68,8 +68,8 @@ pub(crate) struct State {
     /// When the last turn was that answered probes, and whether the later ones did not.
     pub(crate) present_at: Instant,
     is_absent: bool,
-    /// How many events the program had taken by then.
-    taken_at_turn: u64,
+    /// Since when the program has waited for an event, unless it has taken one.
+    pub(crate) awaits_since: Option<Instant>,
     called_at: Instant,
     burst: u32,
     /// How many calls have sent a record, or have tried to.
@@ -107,7 +107,7 @@ impl State {
             turned_at: now,
             present_at: now,
             is_absent: false,
-            taken_at_turn: 0,
+            awaits_since: None,
             called_at: now,
             burst: 0,
             calls: 0,
@@ -159,19 +159,19 @@ impl State {
         if let Some(stall) = self.inbox.stall.take() {
             self.explain_stall(stall, waited_since);
         }
-        (self.present_at, self.taken_at_turn) = (self.turned_at, self.inbox.departed);
+        self.present_at = self.turned_at;
         Ok(())
     }
 
     /// A thread cannot help a process that was stopped. That is the cause of a stall within the engine's wait. An event loop waits
-    /// unseen, so there only an event in the hands of the program shows that it was at work.
+    /// unseen, so a stall while a task waits for events can have either cause.
     #[cold]
     fn explain_stall(&mut self, stall: Duration, waited_since: Option<Instant>) {
-        if self.bell.is_none() || self.inbox.departed > self.taken_at_turn {
-            self.suggest_thread(
-                waited_since.map_or(stall, |begun| begun.saturating_duration_since(self.present_at)),
-            );
-        } else if stall >= w::PEER_DEADLINE && self.inbox.may_suggest_thread {
+        let away = waited_since
+            .or(self.awaits_since)
+            .map_or(stall, |begun| begun.saturating_duration_since(self.present_at));
+        self.suggest_thread(away);
+        if self.bell.is_some() && stall >= w::PEER_DEADLINE && self.inbox.may_suggest_thread {
             log::warn!(
                 target: "wakeful::hint",
                 "the event loop did not run the engine for {stall:.0?}, and peers give up after 10 to 15 s; either a \

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from kit import ANY, PATIENCE, Make, ending, line, program, until
+from kit import ANY, PATIENCE, Make, ending, eventually, line, program, until
 
 import wakeful as w
 
@@ -346,6 +346,11 @@ STALLER = """
 """
 
 
+def await_sleep(pid: int) -> None:
+    """Waits until the main thread of a process is in its poller."""
+    eventually(lambda: "poll" in Path(f"/proc/{pid}/wchan").read_text())
+
+
 def test_a_long_handler_is_told_of_the_thread_and_a_stopped_process_is_not(make: Make) -> None:
     cases = [(form, is_stopped) for form in ("blocking", "loop") for is_stopped in (False, True)]
     with ExitStack() as stack:
@@ -355,6 +360,7 @@ def test_a_long_handler_is_told_of_the_thread_and_a_stopped_process_is_not(make:
             client.connect("orders", line(workers[case]))
             client.request("orders", b"0")
             if case[1]:
+                await_sleep(workers[case].pid)
                 workers[case].send_signal(signal.SIGSTOP)
             client.submit("orders", b"0" if case[1] else b"17", timeout=60)
         time.sleep(17)

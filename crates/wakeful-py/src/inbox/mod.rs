@@ -104,7 +104,7 @@ pub(crate) struct Inbox {
     /// How many items have left, which is the number of the first.
     popped: u64,
     /// How many events of any kind have been taken or declined.
-    pub(crate) departed: u64,
+    departed: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
     /// A record with a number is listed twice: for its connection, and for its run.
     latest: HashMap<u64, u64>,
