@@ -112,6 +112,10 @@ impl Engine {
         self.core.stats.calls_waiting = calls;
     }
 
+    pub(crate) fn is_given_up(&self, token: &crate::requests::ReplyToken) -> bool {
+        crate::protocol::watching::awaited(&self.core, token).is_none()
+    }
+
     pub(crate) fn has_deferred(&self) -> bool {
         self.core.sending.is_deferred
     }

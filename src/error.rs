@@ -439,8 +439,8 @@ pub enum SendError {
     #[error("too many requests wait for their replies")]
     TooManyRequests,
     /// This engine cannot answer the request. Its connection has ended, or the token belongs to another
-    /// engine.
-    #[error("the request is gone: its connection has ended, or the token belongs to another engine")]
+    /// engine. A piece also gets this once the caller has given up.
+    #[error("the request is gone: its caller has left, or the token belongs to another engine")]
     RequestGone,
     /// The host starts no new calls: it relocates, drains, has stopped or is in error. A relocating host may
     /// still call mesh nodes by RID.
@@ -450,7 +450,7 @@ pub enum SendError {
     #[error(transparent)]
     Packet(#[from] PacketError),
     /// The other end cannot take this kind of call. A server cannot send a request to a client. It can send a message
-    /// only if the client has announced support for that in its handshake.
+    /// only if the client has announced support for that in its handshake, and a piece only if the request is streamed.
     #[error("the other end does not take this kind of call")]
     Unsupported,
     /// A topic of a [numbered](crate::Publisher::numbered) publisher is longer than [`TOPIC_BYTES_MAX`], or the

@@ -14,7 +14,7 @@ pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
 pub use crate::io::{Backlog, forks};
 pub use crate::layer::{
-    Answer, Answers, Goal, Load, Patience, Rules, Share, Shares, Source, Start, Ticket, WaitQueue,
+    Answer, Answers, Goal, Load, Patience, Rules, Share, Shares, Source, Start, Ticket, Unread, WaitQueue,
     count_unsent, note_wait, place_wait_max, spares,
 };
 pub use crate::logs::deferral::{Deferrable, Deferral};
@@ -105,6 +105,16 @@ pub fn is_publisher_numbered(outbox: &Outbox<'_>) -> bool {
 /// at the latest, so with more, time-outs of 200 ms could run out first. With less, a busy server would wake more often.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
+/// Returns whether [`Engine::watch_request`] would cause its event at once.
+pub fn is_given_up(engine: &Engine, token: &ReplyToken) -> bool {
+    engine.is_given_up(token)
+}
+
+/// Declines a request that takes no pieces, although its handler has only those. The token is dead afterwards.
+pub fn refuse_plain_caller(outbox: &mut Outbox<'_>, token: &ReplyToken) {
+    crate::protocol::streams::refuse_plain(&mut outbox.core, token);
+}
+
 /// Returns whether `check_request` could come to decline a request only because time passes.
 #[inline]
 pub fn needs_checks(token: &ReplyToken) -> bool {
@@ -122,7 +132,7 @@ pub mod parsers {
     use crate::wire::session::{OwnedPacket, Packet};
     pub use crate::wire::{
         Admission, AdmissionChange, BEACON_PAYLOAD, FanoutRecord, KeptAdmission, RESERVED_TOPIC, Record,
-        agreement, batch, calls, classify, credit, limit, numbered, session,
+        agreement, batch, calls, classify, credit, limit, numbered, session, streams,
     };
 
     // A public method of these types would become part of the API, so functions stand in.

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use wakeful::Pressure;
 
 use wakeful::{
-    ChannelName, Client, Endpoint, Engine, Event, Host, Outbox, Publisher, Server, Snapshot, Subscriber,
-    Transport,
+    ChannelName, Client, Endpoint, Engine, Event, Host, Outbox, Publisher, ReplyToken, Server, Snapshot,
+    Subscriber, Transport,
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
@@ -32,6 +32,8 @@ struct Counting {
     messages: usize,
     requests: usize,
     completed: usize,
+    pieces: usize,
+    stream: Option<ReplyToken>,
     published: usize,
     missed: u64,
     parts: usize,
@@ -45,6 +47,8 @@ impl Host for Counting {
                 self.messages += 1;
                 self.parts += parts.len();
             }
+            Event::Request { token, .. } if token.status().is_streamed => self.stream = Some(token.claim()),
+            Event::Piece { .. } => self.pieces += 1,
             Event::Request { token, .. } => {
                 self.requests += 1;
                 outbox.reply(token, &PARTS[..2]).unwrap();
@@ -150,6 +154,29 @@ fn a_request_and_its_reply_allocate_nothing() {
         0,
         "requests on a dedicated lane that reaches its cap"
     );
+}
+
+#[test]
+fn a_piece_of_a_stream_allocates_nothing() {
+    let mut nodes = Nodes::new(1);
+    nodes.all[1].0.request_stream(&nodes.channel, &[b"?"], s(3600)).unwrap();
+    nodes.until(|nodes| nodes[0].1.stream.is_some());
+    for (count, piece) in [(4_000, &[0; 64][..]), (16, &vec![0; 64 << 10])] {
+        let round = |nodes: &mut Nodes| {
+            let (wanted, mut left) = (nodes.all[1].1.pieces + count, count);
+            wait_until("all pieces", || {
+                let (engine, host) = &mut nodes.all[0];
+                let mut outbox = engine.outbox();
+                while left > 0 && outbox.send_piece(host.stream.as_ref().unwrap(), &[piece]).is_ok() {
+                    left -= 1;
+                }
+                drop(outbox);
+                nodes.turn();
+                nodes.all[1].1.pieces == wanted
+            });
+        };
+        assert_eq!(allocations(&mut nodes, round), 0, "{} bytes", piece.len());
+    }
 }
 
 #[test]

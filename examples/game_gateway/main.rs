@@ -186,8 +186,18 @@ impl Host for Gateway {
                 let asked = (self.joining.len() < JOINING_MAX)
                     .then(|| outbox.request((&self.mesh, &self.accounts), &[packet.payload()], TIMEOUT));
                 match asked {
-                    Some(Ok(request)) => drop(self.joining.insert(request, (session.id(), token.claim()))),
+                    Some(Ok(request)) => {
+                        let token = token.claim();
+                        outbox.watch_request(&token);
+                        self.joining.insert(request, (session.id(), token));
+                    }
                     None | Some(Err(_)) => drop(outbox.session_fail(token, "Unavailable", "try again later")),
+                }
+            }
+            // The player has left, so the accounts node can skip the request.
+            Event::GivenUp { reply, .. } => {
+                if let Some((request, _)) = self.joining.iter().find(|(_, (_, token))| token.id() == reply) {
+                    outbox.cancel(*request);
                 }
             }
             Event::Completed { request, outcome } => self.finish_join(request, &outcome, outbox),

@@ -70,7 +70,7 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value. The caller must hold at most 2^32 values.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn insert(&mut self, value: T) -> Key {
         let generation = self.next;
         self.next = generation.checked_add(1).unwrap_or(NonZeroU32::MIN);

@@ -45,7 +45,7 @@ impl<T: Copy + Ord> TimerQueue<T> {
     }
 
     /// Adds the time of an index that has none.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add(&mut self, index: u32, at: T) {
         if index as usize >= self.listed.len() {
             self.grow(index as usize + 1);

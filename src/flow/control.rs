@@ -18,6 +18,8 @@ pub(crate) enum Control {
     Release,
     /// Names requests of ours that were cancelled or have timed out.
     Cancel,
+    /// Raises the limits of streamed replies.
+    More,
     /// Tells a departing peer the number of our last record.
     LastCall,
     /// Announces a graceful close, after which we may exceed our credit.
@@ -28,7 +30,7 @@ pub(crate) enum Control {
 
 impl Control {
     /// All kinds in the order of their declaration, so that the number of a bit in [`Controls`] is an index.
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Greeting,
         Self::Ack,
         Self::Probe,
@@ -36,6 +38,7 @@ impl Control {
         Self::Reclaim,
         Self::Release,
         Self::Cancel,
+        Self::More,
         Self::LastCall,
         Self::Closing,
         Self::Update,

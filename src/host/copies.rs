@@ -4,6 +4,7 @@
 use super::{Completion, Event, Outbox};
 use crate::collections::memory::has_room_for;
 use crate::protocol::receiving::out_of_memory;
+use crate::protocol::streams;
 use crate::state::events::Unanswered;
 
 /// A process that cannot allocate less than this would soon fail anyway.
@@ -18,6 +19,7 @@ impl Outbox<'_> {
         let (Event::Message { parts, .. }
         | Event::Request { parts, .. }
         | Event::Published { parts, .. }
+        | Event::Piece { parts, .. }
         | Event::Completed { outcome: Completion::Reply(parts), .. }) = &event
         else {
             return Some(event);
@@ -37,6 +39,10 @@ impl Outbox<'_> {
             // The engine declines a request that the handler has not claimed.
             Event::Request { peer, .. } => out_of_memory::end(core, peer.connection().index()),
             Event::Published { topic, .. } => out_of_memory::lose_published(core, topic),
+            Event::Piece { request, .. } => {
+                out_of_memory::lose_reply(core);
+                streams::lose_piece(core, request);
+            }
             Event::Completed { request, .. } => {
                 out_of_memory::lose_reply(core);
                 let outcome = Completion::Unanswered(Unanswered::RouteLost);

@@ -9,7 +9,7 @@ use crate::endpoint::Endpoint;
 use crate::fanout::PublisherInfo;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
-use crate::requests::incoming::ReplyToken;
+use crate::requests::incoming::{ReplyId, ReplyToken};
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
 use crate::state::peer::{Failure, LostReason, Peer};
@@ -124,6 +124,16 @@ pub enum OwnedEvent {
         topology: TopologyName,
         channel: Option<ChannelName>,
         peer: Option<Peer>,
+        reply: Option<ReplyId>,
+    },
+    #[non_exhaustive]
+    Piece {
+        request: RequestId,
+        parts: Vec<Vec<u8>>,
+    },
+    #[non_exhaustive]
+    GivenUp {
+        reply: ReplyId,
     },
     Session(OwnedSessionEvent),
     #[non_exhaustive]
@@ -226,9 +236,14 @@ impl From<Event<'_>> for OwnedEvent {
                 Completion::Declined(reason) => Self::Declined { request, reason },
                 Completion::Unanswered(why) => Self::Unanswered { request, why },
             },
-            Event::Writable { topology, channel, peer } => {
-                Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
-            }
+            Event::Piece { request, parts } => Self::Piece { request, parts: own(parts) },
+            Event::GivenUp { reply } => Self::GivenUp { reply },
+            Event::Writable { topology, channel, peer, reply } => Self::Writable {
+                topology: topology.clone(),
+                channel: channel.cloned(),
+                peer: peer.cloned(),
+                reply,
+            },
             Event::Gap { publisher, topic, missed } => Self::gap(publisher.clone(), topic, missed),
             Event::CaughtUp { publisher, filter, run } => {
                 Self::CaughtUp { publisher: publisher.clone(), filter: filter.map(<[u8]>::to_vec), run }

@@ -18,7 +18,7 @@ use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::ReplyError;
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::deadlines::StatusNanos;
-use crate::requests::incoming::ReplyToken;
+use crate::requests::incoming::{ReplyId, ReplyToken};
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
 use crate::state::host::HandlerCall;
@@ -265,6 +265,23 @@ pub enum Event<'a> {
         channel: Option<&'a ChannelName>,
         /// The peer, if a reply or a call to this one peer was refused.
         peer: Option<&'a Peer>,
+        /// The request, if one of its [pieces](Outbox::send_piece) was refused. Each such request gets an event of its own.
+        reply: Option<ReplyId>,
+    },
+    /// The next piece of a [streamed reply](Outbox::request_stream) has arrived. All pieces come in order, before [`Event::Completed`].
+    #[non_exhaustive]
+    Piece {
+        /// The request.
+        request: RequestId,
+        /// The 1 to 255 parts of the piece.
+        parts: Parts<'a>,
+    },
+    /// The caller of a [watched](Outbox::watch_request) request has cancelled it, has timed out, or is gone. Stop its work, and give its token to
+    /// [`Outbox::forget`]. This comes before the caller's [`Event::Lost`], and in place of the `Writable` for a refused piece.
+    #[non_exhaustive]
+    GivenUp {
+        /// The [id](ReplyToken::id) of the request's token. You may have ended that request just before, so ignore an id that you do not know.
+        reply: ReplyId,
     },
     /// An event of a session.
     Session(SessionEvent<'a>),
@@ -402,15 +419,31 @@ pub(crate) mod answerable {
     pub trait Sealed {
         /// Calls `answer` with the token. If that succeeds, the token is used up.
         fn answer(&self, answer: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError>;
+
+        /// Calls `send` with the token, and keeps it.
+        fn lend(&self, send: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError>;
     }
 
     impl Sealed for ReplyToken {
+        fn lend(&self, send: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError> {
+            send(self)
+        }
+
         fn answer(&self, answer: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError> {
             answer(self)
         }
     }
 
     impl Sealed for Unclaimed<'_> {
+        fn lend(&self, send: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError> {
+            let Some(token) = self.slot.token.take() else { return Err(SendError::RequestGone) };
+            let result = send(&token);
+            self.slot.token.set(Some(token));
+            // An answer has begun or was tried, so the request must not pass for one that has found no handler.
+            self.slot.was_refused.set(true);
+            result
+        }
+
         fn answer(&self, answer: impl FnOnce(&ReplyToken) -> Result<(), SendError>) -> Result<(), SendError> {
             let Some(token) = self.slot.token.take() else { return Err(SendError::RequestGone) };
             let answered = answer(&token);

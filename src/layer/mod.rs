@@ -9,6 +9,7 @@
 //! | `source` | what can be paused by itself, and when a pause would hold up the program's own calls |
 //! | `shares` | which sources a queue pauses, and when they resume |
 //! | `answers` | what becomes of an answer that meets a full send queue |
+//! | `unread` | when a streamed reply is paused, because its pieces wait |
 //! | `goal` | which line a call waits in |
 //! | `start` | how long the first calls of a registration wait for its other dials |
 //! | `waiting` | which of the waiting calls may try again |
@@ -19,6 +20,7 @@ mod shares;
 mod source;
 pub mod spares;
 mod start;
+mod unread;
 mod waiting;
 
 pub use self::answers::{Answer, Answers};
@@ -26,4 +28,5 @@ pub use self::goal::{Goal, count_unsent, note_wait, place_wait_max};
 pub use self::shares::{Load, Patience, Share, Shares};
 pub use self::source::Source;
 pub use self::start::Start;
+pub use self::unread::Unread;
 pub use self::waiting::{Rules, Ticket, WaitQueue};

@@ -17,21 +17,23 @@
 
 mod burst;
 mod joining;
+mod sizes;
 
 use std::cell::Cell;
 use std::time::Duration;
 
+pub(super) use self::sizes::{check_addressable, check_memory, check_parts, check_size, size};
 pub(crate) use self::{burst::Bursting, joining::Picked};
 use super::closing::notices;
-use super::lifecycle;
 use super::transfer::writable::has_room;
 use super::transfer::{egress, places, writable};
+use super::{lifecycle, watching};
 use crate::clock::RealTime;
-use crate::collections::memory::has_room_for;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::Position;
+use crate::requests::streams::Consumer;
 use crate::requests::{ReplyToken, RequestId};
 use crate::rng::fnv1a;
 use crate::state::Core;
@@ -42,7 +44,7 @@ use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::{Topologies, Topology, handover, selection};
 use crate::wire::calls::{TIME_BYTES, millis};
-use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, batch};
+use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, Record, batch};
 
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
@@ -130,14 +132,34 @@ pub(crate) fn send_request(
     // Both arms do the same. `request` is inlined, so the first becomes a fast path for the most common call.
     match (to, parts) {
         (Target::Channel(channel), &[part]) => {
-            request(core, Target::Channel(channel), &[part], timeout, called_at)
+            request::<false>(core, Target::Channel(channel), &[part], timeout, called_at)
         }
-        _ => request(core, to, parts, timeout, called_at),
+        _ => request::<false>(core, to, parts, timeout, called_at),
     }
 }
 
+/// Sends a request that takes pieces. A peer that cannot send any gets an ordinary request.
+pub(crate) fn send_stream_request(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+    timeout: Duration,
+    called_at: Option<RealTime>,
+) -> Result<RequestId, SendError> {
+    let request = request::<true>(core, to, parts, timeout, called_at)?;
+    let picked = core
+        .requests
+        .position_of(request)
+        .and_then(|(owner, _)| core.table.get(ConnectionIx::of_number(owner)));
+    let own_ceiling = picked.and_then(|it| core.topologies.get(it.topology).policy.window_bytes_max);
+    // A host that has raised the connection's window for a long link needs longer streams, too.
+    let window = own_ceiling.or(core.config.window_bytes_max).map_or(0, |ceiling| ceiling / 4);
+    core.requests.stream(request, Consumer::new(window.into()));
+    Ok(request)
+}
+
 #[inline(always)]
-fn request(
+fn request<const TAKES_PIECES: bool>(
     core: &mut Core,
     to: Target<'_>,
     parts: &[&[u8]],
@@ -164,6 +186,10 @@ fn request(
     }
     // The time-out is sent along if the peer understands it, unless that would exceed the peer's size limit.
     let is_timed = picked.calls.is_extended && check_size(picked, bytes + TIME_BYTES).is_ok();
+    let is_streamed = TAKES_PIECES && picked.calls.has_streams;
+    if is_streamed {
+        check_size(picked, bytes + TIME_BYTES)?;
+    }
     // The reply will come on this connection, and must not wait behind the shares of all the host's own clients.
     if picked.partner.is_none() {
         core.rotation.await_answer(picked.account);
@@ -179,7 +205,7 @@ fn request(
         .map_err(|_| SendError::TooManyRequests)?;
     let correlation = Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests)?;
     let sent = if is_timed {
-        let record = Record::TimedRequest { correlation, millis: millis(timeout), channel };
+        let record = Record::TimedRequest { correlation, millis: millis(timeout), channel, is_streamed };
         send_payload(core, connection, &record, parts, bytes + TIME_BYTES, WhenFull::Refuse)
     } else {
         send_payload_outlined(core, connection, &plain(correlation), parts)
@@ -247,7 +273,7 @@ fn peer_channel<'c>(
 
 /// Refuses a call for lack of room, and arranges for `Event::Writable`.
 #[cold]
-fn would_block(connection: &mut Connection) -> SendError {
+pub(super) fn would_block(connection: &mut Connection) -> SendError {
     connection.sent.queue_full += 1;
     connection.wants_room = true;
     SendError::WouldBlock
@@ -289,10 +315,13 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
 }
 
 /// Frees the place of an incoming request. Returns its connection and its correlation, if it was open.
-#[inline]
+#[inline(always)]
 fn take(core: &mut Core, token: &ReplyToken) -> Option<(ConnectionIx, Option<Correlation>)> {
     let (owner, correlation, asked) = core.replies.take_asked(token)?;
     let index = ConnectionIx::of_number(owner);
+    if let Some(asked) = asked.filter(|_| !core.followed.is_empty()) {
+        watching::end(core, index, asked.record);
+    }
     if let Some(asked) = asked.filter(|asked| asked.has_waited) {
         super::shedding::note_end(core, index, &asked, false);
     }
@@ -304,7 +333,7 @@ fn take(core: &mut Core, token: &ReplyToken) -> Option<(ConnectionIx, Option<Cor
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
     let open = take(core, token);
     // No answer could reach a caller that is gone, so this is no mistake of the host, and is not counted.
-    if open.is_some_and(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
+    if open.is_none_or(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
         return;
     }
     core.stats.counters.unclaimed += 1;
@@ -489,6 +518,18 @@ fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, erro
     writable::note_refused(core, topology, channel, |members| Obstacle::OwnerFull { owner, members });
 }
 
+/// Accepts a record for which the caller has found room.
+#[inline]
+pub(super) fn send_admitted(
+    core: &mut Core,
+    index: ConnectionIx,
+    record: &Record<'_>,
+    parts: &[&[u8]],
+    bytes: usize,
+) -> Result<(), SendError> {
+    send_payload(core, index, record, parts, bytes, WhenFull::Overfill)
+}
+
 /// One shared copy of [`send_payload`] for the rarer calls, where inlining it would only enlarge the code.
 #[inline(never)]
 fn send_payload_outlined(
@@ -553,46 +594,8 @@ fn send_payload(
     Ok(())
 }
 
-#[inline]
-fn size(record: &Record<'_>, parts: &[&[u8]]) -> usize {
-    record.head_bytes() + parts.iter().map(|part| part.len()).sum::<usize>()
-}
-
-#[inline]
-fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
-    let bytes_max = connection.peer_bytes_max;
-    if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
-}
-
-/// Refuses a large record if there is no memory for so many copies of it.
-#[inline]
-pub(super) fn check_memory(bytes: usize, copies: usize) -> Result<(), SendError> {
-    /// With less, records for which the pool has a buffer would pay for the check.
-    const CHECKED_FROM: usize = 16 << 20;
-    let has_room = bytes < CHECKED_FROM || has_room_for(bytes, copies);
-    if has_room { Ok(()) } else { Err(SendError::OutOfMemory) }
-}
-
 /// Returns the lane that carries replies to the peer of an application lane.
 #[inline]
 fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
     table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
-}
-
-/// Refuses parts that no buffer could hold together. Parts may share their bytes, so on 32 bits the sum of their sizes
-/// could overflow.
-#[inline]
-pub(super) fn check_addressable(parts: &[&[u8]]) -> Result<(), SendError> {
-    let Ok(bytes_max) = u32::try_from(isize::MAX) else { return Ok(()) };
-    let bytes = parts.iter().map(|part| part.len()).fold(0, usize::saturating_add);
-    if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
-}
-
-#[inline]
-fn check_parts(parts: &[&[u8]], least: usize) -> Result<(), SendError> {
-    match parts.len() {
-        count if count < least => Err(SendError::NoParts),
-        0..=PARTS_MAX => check_addressable(parts),
-        parts => Err(SendError::TooManyParts { parts }),
-    }
 }

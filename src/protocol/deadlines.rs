@@ -12,10 +12,10 @@
 //! that has expired or waited too long is declined before it reaches the handler (`shedding.rs`).
 
 use super::transfer::{egress, places};
-use super::{calls, shedding};
+use super::{calls, shedding, watching};
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos};
+use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos, Streaming};
 use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
@@ -126,26 +126,32 @@ pub(crate) fn send_cancels(core: &mut Core) {
 /// Handles the body of a cancel record: stores which requests the peer has given up. A cancel record can overtake its
 /// request, so an entry can be for a request that is still to come.
 pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
-    let now = core.clock_now();
-    let Some(connection) = core.table.get_mut(index) else { return };
-    let topology = core.topologies.get_mut(connection.topology);
-    let owner = index.number();
-    let taken = connection.ledger.taken;
-    let deadlines = &mut connection.calls.deadlines;
+    let (now, owner) = (core.clock_now(), index.number());
+    let Some(taken) = core.table.get(index).map(|it| it.ledger.taken) else { return };
     // Requests before the oldest open one are answered already, and need no entry.
     let oldest = core.replies.oldest(owner).map_or(taken + 1, |asked| asked.record);
     for request in GivenUp::each(body) {
-        shedding::note_given_up(topology, deadlines, request, now);
+        let has_pieces = !core.followed.is_empty() && watching::cancel(core, index, request.record());
+        let Some(connection) = core.table.get_mut(index) else { return };
+        let deadlines = &mut connection.calls.deadlines;
+        if !has_pieces {
+            shedding::note_given_up(core.topologies.get_mut(connection.topology), deadlines, request, now);
+        }
         if request.record() >= oldest {
             deadlines.give_up(request, oldest, now);
         }
     }
+    let Some(connection) = core.table.get_mut(index) else { return };
     let waiting = match connection.side {
         Side::Loopback => core.loopback.calls(index),
         _ => connection.ledger.unhandled() as usize,
     };
     // A peer can name any number of requests, so keep the entries in proportion to those that can exist.
-    deadlines.bound(taken, core.replies.count(owner) + waiting, core.replies.records_of(owner));
+    connection.calls.deadlines.bound(
+        taken,
+        core.replies.count(owner) + waiting,
+        core.replies.records_of(owner),
+    );
 }
 
 /// Opens the incoming request that is being handled, and returns its reply token and status. `millis` is its time-out
@@ -175,6 +181,7 @@ pub(super) fn open(
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
         has_waited: false,
+        stream: Streaming::No,
     };
     let topology = core.topologies.get_mut(connection.topology);
     let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.declines_expired());
@@ -210,6 +217,10 @@ pub(super) fn open(
 /// now. Returns whether it may be handled, or `None` if the token is for no open request of a peer.
 pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let (owner, asked) = core.replies.asked(token)?;
+    // A decline promises that a repeat is safe, which a piece has made untrue.
+    if asked.stream == Streaming::Begun {
+        return Some(true);
+    }
     let (_, correlation) = core.replies.peek(token)?;
     let index = ConnectionIx::of_number(owner);
     let now = core.clock_now();

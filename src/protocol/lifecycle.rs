@@ -439,6 +439,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
         core.ends.half_closed_at = Some(review_at.min(core.ends.half_closed_at.unwrap_or(review_at)));
         core.ends.touch(connection);
         egress::emit_writable(core, each);
+        super::watching::lose_peer(core, each);
     }
 }
 

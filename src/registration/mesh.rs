@@ -293,7 +293,7 @@ fn loopback_connection(
     let mut connection =
         Connection::new(id, index, SocketIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state) = (Some(peer), core.host.state);
-    connection.calls.is_extended = true;
+    (connection.calls.is_extended, connection.calls.has_streams) = (true, true);
     connection.calls.places = policy.requests_per_member_max.map(Places::new).map(Box::new);
     connection.set_peer_limit(node.bytes_max());
     core.table.insert(connection)

@@ -25,6 +25,8 @@ pub struct RequestStatus {
     pub is_cancelled: bool,
     /// The time since this engine read the request.
     pub waited: Duration,
+    /// Whether the caller takes [pieces](crate::Outbox::send_piece) before the reply.
+    pub is_streamed: bool,
 }
 
 impl RequestStatus {
@@ -40,6 +42,7 @@ pub(crate) struct StatusNanos {
     pub(crate) left: Option<u64>,
     is_cancelled: bool,
     waited: u64,
+    pub(crate) is_streamed: bool,
 }
 
 impl StatusNanos {
@@ -55,11 +58,12 @@ impl StatusNanos {
     }
 
     pub(crate) fn status(self) -> RequestStatus {
-        let Self { left, is_cancelled, waited } = self;
+        let Self { left, is_cancelled, waited, is_streamed } = self;
         RequestStatus {
             time_left: left.map(Duration::from_nanos),
             is_cancelled,
             waited: Duration::from_nanos(waited),
+            is_streamed,
         }
     }
 }
@@ -73,6 +77,16 @@ pub(crate) struct Asked {
     pub(crate) deadline: Option<ClockTime>,
     /// Whether it was let through after a long wait. If its caller then gives it up, that can show overload (`overload.rs`).
     pub(crate) has_waited: bool,
+    pub(crate) stream: Streaming,
+}
+
+/// Whether the reply to a request is streamed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Streaming {
+    No,
+    Wanted,
+    /// A piece has been sent.
+    Begun,
 }
 
 pub(crate) fn caller_of(request: GivenUp) -> Caller {
@@ -129,6 +143,11 @@ impl Deadlines {
         !self.given_up.is_empty()
     }
 
+    /// Returns whether a cancel record has named this request.
+    pub(crate) fn is_given_up(&self, asked: &Asked) -> bool {
+        self.entry_of(asked).is_some()
+    }
+
     /// Keeps the memory in proportion to the `known` requests, which are open or to come. The records up to `taken` have
     /// arrived, and `open` lists those that wait for an answer, ascending.
     pub(crate) fn bound(&mut self, taken: u64, known: usize, open: impl Iterator<Item = u64>) {
@@ -155,6 +174,7 @@ impl Deadlines {
             },
             is_cancelled: has_timed_out == Some(false),
             waited: now.nanos_since(asked.arrived),
+            is_streamed: asked.stream != Streaming::No,
         }
     }
 

@@ -2,7 +2,7 @@
 //! number to answer with, but not the content of a request.
 
 use super::Full;
-use super::deadlines::Asked;
+use super::deadlines::{Asked, Streaming};
 use super::pending::{Pending, Quota};
 use crate::collections::slots::{EngineNumber, Key};
 use crate::error::SendError;
@@ -28,6 +28,27 @@ pub struct ReplyToken {
     pub(crate) skips_expired: bool,
     /// Whether its server has any rule that could decline it for its wait.
     pub(crate) has_rules: bool,
+}
+
+impl ReplyToken {
+    /// Returns the name of its request in [`Event::GivenUp`](crate::Event::GivenUp) and [`Event::Writable`](crate::Event::Writable).
+    pub const fn id(&self) -> ReplyId {
+        ReplyId { key: self.key, engine: self.engine }
+    }
+}
+
+/// Names a request that this host has received. Unlike its [`ReplyToken`], it can be copied, and gives no right to answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplyId {
+    key: Key,
+    engine: EngineNumber,
+}
+
+impl ReplyId {
+    /// Returns a number that no other open request of its table has.
+    pub(crate) const fn number(self) -> u64 {
+        self.key.to_u64()
+    }
 }
 
 /// Why an answer was not sent, with the unchanged right to answer. The engine has changed nothing.
@@ -101,11 +122,31 @@ impl Replies {
         self.pending.get(self.own(token)?).and_then(|(owner, (_, asked))| Some((owner, (*asked)?)))
     }
 
+    /// Returns the connection, the correlation and the record's number of an open request whose reply is streamed.
+    #[inline]
+    pub(crate) fn stream(&self, token: &ReplyToken) -> Option<(u32, u64, u64)> {
+        let (owner, (correlation, asked)) = self.pending.get(self.own(token)?)?;
+        asked.as_ref().filter(|it| it.stream != Streaming::No).map(|it| (owner, *correlation, it.record))
+    }
+
+    fn change(&mut self, token: &ReplyToken, change: impl FnOnce(&mut Asked)) {
+        if let Some((_, Some(asked))) = self.own(token).and_then(|key| self.pending.get_mut(key)) {
+            change(asked);
+        }
+    }
+
     /// Notes that an open request [has waited](Asked::has_waited).
     pub(crate) fn note_wait(&mut self, token: &ReplyToken) {
-        if let Some((_, Some(asked))) = self.own(token).and_then(|key| self.pending.get_mut(key)) {
-            asked.has_waited = true;
-        }
+        self.change(token, |asked| asked.has_waited = true);
+    }
+
+    pub(crate) fn note_stream(&mut self, token: &ReplyToken) {
+        self.change(token, |asked| asked.stream = Streaming::Wanted);
+    }
+
+    /// Notes that an answer has begun. The caller may now give up for any reason, so that is no sign of overload.
+    pub(crate) fn note_first_piece(&mut self, token: &ReplyToken) {
+        self.change(token, |asked| (asked.stream, asked.has_waited) = (Streaming::Begun, false));
     }
 
     pub(crate) fn oldest(&self, owner: u32) -> Option<Asked> {
@@ -150,7 +191,7 @@ impl Replies {
     }
 
     /// Does the same, and also returns how the request arrived.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_asked(&mut self, token: &ReplyToken) -> Option<(u32, u64, Option<Asked>)> {
         self.pending.remove(self.own(token)?).map(|(owner, (correlation, asked))| (owner, correlation, asked))
     }

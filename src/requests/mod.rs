@@ -2,6 +2,7 @@
 //! to this module as an argument. The module knows no socket, no record, no topology and no host.
 
 pub(crate) mod deadlines;
+pub(crate) mod followed;
 pub(crate) mod holds;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
@@ -9,8 +10,9 @@ pub(crate) mod overdue;
 pub(crate) mod overload;
 mod pending;
 pub(crate) mod places;
+pub(crate) mod streams;
 
-pub use incoming::{ReplyError, ReplyToken};
+pub use incoming::{ReplyError, ReplyId, ReplyToken};
 pub use outgoing::RequestId;
 
 /// The limit on pending requests is reached. Nothing was changed.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::Full;
 use super::overdue::{Overdue, Replies};
 use super::pending::{Pending, Quota};
+use super::streams::Consumer;
 use crate::clock::{ClockTime, WatchTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{EngineNumber, Key};
@@ -58,6 +59,8 @@ pub(crate) struct Requests {
     /// The deadline of each pending request, or none that can come if it is overdue. Of equal ones, the older request comes first.
     deadlines: TimerQueue<(ClockTime, Key)>,
     pub(crate) overdue: Overdue,
+    /// The streamed requests, by their slots. An entry counts only while its key is pending, so other requests need not clear it.
+    consumers: Vec<Option<(Key, Consumer)>>,
     engine: EngineNumber,
 }
 
@@ -68,6 +71,7 @@ impl Requests {
             pending: Pending::new(most, Quota::All),
             deadlines: TimerQueue::new(),
             overdue: Overdue::new(overdue),
+            consumers: Vec::new(),
             engine,
         }
     }
@@ -85,7 +89,7 @@ impl Requests {
     }
 
     /// Begins a request, and notes as which record of its connection the request was accepted.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn begin_at(
         &mut self,
         owner: u32,
@@ -107,11 +111,33 @@ impl Requests {
     }
 
     /// Completes a request as [`Self::complete`] does, and also returns when its caller began to wait.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn complete_timed(&mut self, correlation: u64, owner: u32) -> Option<(RequestId, ClockTime)> {
         let key = Key::from_u64(correlation)?;
         let (asked, &(Position { begun, .. }, _)) = self.pending.get(key)?;
         (asked == owner && self.end(key).is_some()).then(|| (self.id(key), begun))
+    }
+
+    /// Returns the pending request of connection `owner` that has this number on the wire.
+    #[inline]
+    pub(crate) fn pending_on(&self, correlation: u64, owner: u32) -> Option<RequestId> {
+        let key = Key::from_u64(correlation)?;
+        (self.pending.get(key)?.0 == owner).then(|| self.id(key))
+    }
+
+    /// Lets a request that has just begun take pieces.
+    pub(crate) fn stream(&mut self, RequestId { key, .. }: RequestId, consumer: Consumer) {
+        let at = key.index() as usize;
+        self.consumers.resize(self.consumers.len().max(at + 1), None);
+        self.consumers[at] = Some((key, consumer));
+    }
+
+    /// Returns the flow control of a pending request that takes pieces.
+    #[inline]
+    pub(crate) fn consumer(&mut self, id: RequestId) -> Option<&mut Consumer> {
+        self.pending.get(id.key).filter(|_| id.engine == self.engine)?;
+        let (key, consumer) = self.consumers.get_mut(id.key.index() as usize)?.as_mut()?;
+        (*key == id.key).then_some(consumer)
     }
 
     /// Notes that the caller of a pending request had `waited` before it could make it.
@@ -234,7 +260,7 @@ impl Requests {
     }
 
     /// Ends a request, and returns its connection.
-    #[inline]
+    #[inline(always)]
     fn end(&mut self, key: Key) -> Option<u32> {
         let (owner, _) = self.pending.remove(key)?;
         self.deadlines.remove(key.index());

@@ -461,6 +461,7 @@ impl<R> Rotation<R> {
 
     /// Decides what to do with a further record of the batch that was read last. If the service has ended meanwhile,
     /// the record is held. It does not count as a read, because libzmq's rounds take the whole batch as one message.
+    #[inline(always)]
     pub(crate) fn offer_more(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         let can_take = can_take && self.is_serving();
         self.offer_read(key, bytes, can_take)

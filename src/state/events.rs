@@ -14,6 +14,8 @@ use crate::endpoint::Endpoint;
 use crate::fanout::PublisherInfo;
 use crate::io::Medium;
 use crate::name::{ChannelName, Registration, TopologyName};
+use crate::requests::followed::Caller;
+use crate::requests::incoming::ReplyId;
 use crate::requests::outgoing::RequestId;
 use crate::task::{PendingSet, Task, Tracked};
 use crate::wire::HostState;
@@ -82,6 +84,10 @@ pub(crate) enum HostEvent {
     CatchUpUnsupported(Arc<PublisherInfo>),
     Subscribers(ChannelName, usize),
     PeerWritable(Arc<Peer>),
+    StreamWritable(Arc<Peer>, ReplyId),
+    GivenUp(ReplyId),
+    // Stands for the two above, for all requests of a caller that has left.
+    CallerGone(Caller, Option<Arc<Peer>>),
     ChannelWritable(TopologyName, ChannelName),
     DescriptorsExhausted,
     DescriptorsFree { lasted: Duration },
@@ -251,7 +257,7 @@ impl fmt::Display for Unanswered {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Replies without a pending request: late, repeated, or from another connection.
+    /// Replies and pieces without a pending request: late, repeated, or from another connection.
     pub late_replies: u64,
     /// Messages that arrived on a connection on which this host does not serve their channel.
     pub misdirected: u64,

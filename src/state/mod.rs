@@ -33,6 +33,7 @@ use crate::io::{Inbound, Io, Linger, Medium, Records};
 use crate::liveness::Liveness;
 use crate::logs::{self, About, Level, Line, Logs, anonymous};
 use crate::name::Registration;
+use crate::requests::followed::Followed;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
 use crate::requests::places::Places;
@@ -93,6 +94,7 @@ pub(crate) struct Core {
     pub(crate) loopback: Tracked<Loopback>,
     pub(crate) requests: Tracked<Requests>,
     pub(crate) replies: Replies,
+    pub(crate) followed: Followed,
 
     pub(crate) events: Events,
     pub(crate) stats: Stats,
@@ -161,6 +163,7 @@ impl Core {
                 Requests::new(config.requests_max, engine, pending_set.list(&[Task::LateReplies])),
             ),
             replies: Replies::new(config.replies_max, engine),
+            followed: Followed::default(),
             events: Events::new(&pending_set),
             stats: Stats { losses: VecDeque::with_capacity(LOSSES_KEPT), ..Stats::default() },
             logs: Logs::new(now),

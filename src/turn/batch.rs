@@ -9,20 +9,25 @@
 //! This is valid only while the handler changes nothing about the connection. One test of the scheduler's pending set
 //! before each message detects that ([`INVALIDATING_TASKS`]). Any record that the fast path does not take is left to
 //! the caller's general path.
+//!
+//! The pieces of one stream have the same head too, and come in runs of their own.
 
 use super::events::ToHost;
 use super::panics;
 use crate::collections::bytes::are_short_and_equal;
 use crate::host::{Event, Host, Outbox};
-use crate::io::Walk;
+use crate::io::{Parts, Walk};
 use crate::name::TopologyName;
 use crate::protocol::receiving::intake::step_done;
+use crate::protocol::receiving::pieces;
 use crate::protocol::receiving::records;
+use crate::protocol::streams;
 use crate::rotation::Load;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Peer;
 use crate::task::{Task, Tasks};
+use crate::wire::Command;
 use crate::wire::credit::cost;
 use crate::wire::{Name, Record};
 
@@ -53,6 +58,13 @@ pub(crate) struct Delivered {
     has_more: bool,
 }
 
+impl Delivered {
+    /// Returns the credit that so many records of one part take.
+    fn cost_of(records: u32, bytes: u64) -> u64 {
+        u64::from(records) * cost(0, 1) + bytes
+    }
+}
+
 impl Run<'_, '_> {
     /// Passes messages to the host until the limit is reached, a record differs, or a handler invalidates the run.
     #[inline]
@@ -62,9 +74,7 @@ impl Run<'_, '_> {
         let mut is_first = true;
         let (records, bytes, has_more) =
             walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
-                let is_alike = are_short_and_equal(head, next)
-                    && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-                if !is_alike || is_invalidated(&outbox.core) {
+                if !is_alike((head, part_bytes_max), next, parts) || is_invalidated(&outbox.core) {
                     return false;
                 }
                 records::count_fast_path(&mut outbox.core, index, std::mem::take(&mut is_first));
@@ -75,6 +85,11 @@ impl Run<'_, '_> {
             });
         Delivered { records, bytes, has_more }
     }
+}
+
+#[inline(always)]
+fn is_alike((head, part_bytes_max): (&[u8], usize), next: &[u8], parts: Parts<'_>) -> bool {
+    are_short_and_equal(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max)
 }
 
 #[inline(always)]
@@ -92,12 +107,16 @@ pub(super) fn serve_fast_path(
     host: &mut ToHost<'_>,
 ) -> bool {
     let record = walk.record();
-    let may_qualify = record.parts.len() == 1 && records::is_message(record.head);
-    if may_qualify { serve_runs(core, index, walk, host) } else { true }
+    // Each path checks the whole head.
+    match Command::hinted_by(record.head).filter(|_| record.parts.len() == 1) {
+        Some(Command::NodeSend | Command::ChannelSend) => serve_messages(core, index, walk, host),
+        Some(Command::Piece) => serve_pieces(core, index, walk, host),
+        _ => true,
+    }
 }
 
 #[inline(never)]
-fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &mut ToHost<'_>) -> bool {
+fn serve_messages(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &mut ToHost<'_>) -> bool {
     let head = walk.record().head;
     // A waiting event or a scan may have to precede the next record, and only the general path sees to that.
     if core.is_in_the_way() {
@@ -110,10 +129,58 @@ fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &
     {
         return true;
     }
-    let account = connection.account;
     let Some(peer) = core.peer_of(index) else { return true };
     let channel = channel_name(&peer, Record::channel_of(head));
     let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
+    let has_more = serve_runs(core, index, |core, limit| {
+        core.handler.message_from = Some(index);
+        let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, limit };
+        let delivered = host.host.on_messages(run);
+        core.handler.message_from = None;
+        delivered
+    });
+    core.receiving.last_peer = Some(peer);
+    has_more
+}
+
+#[inline(never)]
+fn serve_pieces(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &mut ToHost<'_>) -> bool {
+    let head = walk.record().head;
+    let request = pieces::stream_of_fast_path(core, index, walk.record());
+    let Some(request) = request.filter(|_| !core.is_in_the_way()) else { return true };
+    let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
+    core.handler.last_answer_from = Some(index);
+    serve_runs(core, index, |core, limit| {
+        let room = streams::room(core, request).saturating_sub(Delivered::cost_of(limit.records, 0));
+        let (records, bytes, has_more) =
+            walk.take_run(head.len(), (limit.records, limit.bytes.min(room)), |next, parts| {
+                let is_taken =
+                    room > 0 && is_alike((head, part_bytes_max), next, parts) && !is_invalidated(core);
+                if is_taken {
+                    host.pass(core, Event::Piece { request, parts });
+                }
+                is_taken
+            });
+        if let Some(connection) = core.table.get_mut(index) {
+            connection.ledger.taken += u64::from(records);
+            core.ends.touch(connection);
+        }
+        streams::count(core, request, Delivered::cost_of(records, bytes));
+        if records > 0 && core.handler.has_panicked() {
+            streams::lose_piece(core, request);
+        }
+        Delivered { records, bytes, has_more }
+    })
+}
+
+/// Calls `deliver` with the limit of each run, and charges what it has delivered. Returns whether the batch has records left.
+#[inline(always)]
+fn serve_runs(
+    core: &mut Core,
+    index: ConnectionIx,
+    mut deliver: impl FnMut(&mut Core, Load) -> Delivered,
+) -> bool {
+    let Some(account) = core.table.get(index).map(|it| it.account) else { return true };
     // Clear the bits, so that a set bit means a change by one of these handlers. They are restored after the loop, or
     // the scheduler would miss their work.
     let earlier = core.schedule.pending_set.tasks() & INVALIDATING_TASKS;
@@ -123,13 +190,9 @@ fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &
         if limit.records == 0 {
             break true;
         }
-        core.handler.message_from = Some(index);
-        let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, limit };
-        let Delivered { records, bytes, has_more } = host.host.on_messages(run);
-        core.handler.message_from = None;
+        let Delivered { records, bytes, has_more } = deliver(core, limit);
         if records > 0 {
-            let overhead = u64::from(records) * cost(0, 1);
-            records::refund_fast_path(core, index, overhead + bytes);
+            records::refund_fast_path(core, index, Delivered::cost_of(records, bytes));
             core.rotation.charge_run(account, Load { records, bytes });
         }
         // An empty run means that the fast path cannot go on. After the batch's last record, the caller ends the step.
@@ -139,7 +202,6 @@ fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &
         step_done(core);
     };
     core.schedule.pending_set.announce(earlier);
-    core.receiving.last_peer = Some(peer);
     has_more
 }
 

@@ -14,8 +14,8 @@
 use crate::fanout::PublisherInfo;
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
 use crate::io::Parts;
-use crate::protocol::flushing;
 use crate::protocol::session::{closing, output, scan};
+use crate::protocol::{flushing, watching};
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
@@ -140,9 +140,10 @@ pub(super) fn deliver_all(core: &mut Core, host: &mut dyn AnyHost) {
 /// Passes the oldest queued event to the host.
 pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
     // `Abandoned` stands for all pending requests of a closed session. It stays at the head of the queue and yields one
-    // event for each call, until no request is left.
+    // event for each call, until no request is left. `CallerGone` does the same for the requests of a caller.
     let abandoned = match core.events.first() {
         Some(&HostEvent::Abandoned(key)) => closing::end_request(core, key),
+        Some(HostEvent::CallerGone(..)) => watching::report_next(core),
         _ => None,
     };
     let Some(news) = abandoned.or_else(|| core.events.pop()) else { return };
@@ -163,7 +164,14 @@ pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
 /// Returns the public form of a queued event, or `None` for a placeholder.
 fn event_of(news: &HostEvent) -> Option<Event<'_>> {
     Some(match news {
-        HostEvent::Abandoned(_) => return None,
+        HostEvent::Abandoned(_) | HostEvent::CallerGone(..) => return None,
+        HostEvent::GivenUp(reply) => Event::GivenUp { reply: *reply },
+        HostEvent::StreamWritable(peer, reply) => Event::Writable {
+            topology: peer.topology(),
+            channel: None,
+            peer: Some(peer),
+            reply: Some(*reply),
+        },
         HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
         HostEvent::Gap { source, topic, missed } => Event::Gap { publisher: source, topic, missed: *missed },
         HostEvent::CaughtUp { source, filter, run } => {
@@ -190,10 +198,10 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
             Event::Completed { request: *request, outcome: Completion::Unanswered(*why) }
         }
         HostEvent::PeerWritable(peer) => {
-            Event::Writable { topology: peer.topology(), channel: None, peer: Some(peer) }
+            Event::Writable { topology: peer.topology(), channel: None, peer: Some(peer), reply: None }
         }
         HostEvent::ChannelWritable(topology, channel) => {
-            Event::Writable { topology, channel: Some(channel), peer: None }
+            Event::Writable { topology, channel: Some(channel), peer: None, reply: None }
         }
         HostEvent::DescriptorsExhausted => Event::DescriptorsExhausted,
         HostEvent::DescriptorsFree { lasted } => Event::DescriptorsFree { lasted: *lasted },

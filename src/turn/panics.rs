@@ -9,6 +9,8 @@
 //! end. If the host turns again, the sender learns that number 50 was discarded, and the confirmations go on from
 //! there.
 //!
+//! A stream is cancelled if the handler panics on one of its pieces.
+//!
 //! What the handler did before its panic stays in effect. If it closed the connection, that has confirmed the message.
 //! If it deferred the confirmation, the host must still settle it.
 

@@ -17,8 +17,10 @@ use crate::host::{Completion, Event, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake::{Handler, load_of, step_done};
+use crate::protocol::receiving::pieces;
 use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{ahead, intake, records};
+use crate::protocol::streams;
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing, tasks};
 use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, PassScope, RotationEnd, Running, ServedSocket};
@@ -26,7 +28,7 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, SocketEntry, Traffic};
-use crate::wire::{Outcome, batch};
+use crate::wire::{Correlation, Outcome, batch};
 
 impl Handler for ToHost<'_> {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
@@ -323,6 +325,23 @@ fn handle_assembled(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>)
     core.io.pool().give_back(bytes);
 }
 
+#[inline(never)]
+fn deliver_piece(
+    core: &mut Core,
+    index: ConnectionIx,
+    correlation: Correlation,
+    received: &Received<'_>,
+    host: &mut ToHost<'_>,
+) {
+    if let Some(request) = pieces::take_piece(core, index, correlation, received) {
+        core.handler.last_answer_from = Some(index);
+        host.pass(core, Event::Piece { request, parts: received.parts });
+        if core.handler.has_panicked() {
+            streams::lose_piece(core, request);
+        }
+    }
+}
+
 /// Passes a record to the host as the event that `action` calls for, if any.
 #[inline(always)]
 fn deliver(
@@ -343,6 +362,7 @@ fn deliver(
             core.handler.last_answer_from = Some(index);
             return host.pass(core, Event::Completed { request, outcome });
         }
+        ForHost::Piece(correlation) => return deliver_piece(core, index, correlation, received, host),
         ForHost::Message(channel) => (channel, None),
         ForHost::Request(channel, token, status) => (channel, Some((token, status))),
     };

@@ -31,6 +31,8 @@ mod reject;
 #[doc(hidden)]
 pub mod session;
 mod socket_kind;
+#[doc(hidden)]
+pub mod streams;
 #[cfg(test)]
 mod tests;
 mod values;

@@ -9,6 +9,7 @@ use super::calls::{CANCELS_MAX, TIME_BYTES};
 use super::grant::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
+use super::streams::MORE_MAX;
 use super::values::{Command, Correlation, HostState, Lane, Name, ProbeId, Sender, TopologyKind};
 
 /// The most payload parts of an application record.
@@ -57,8 +58,12 @@ pub enum Record<'a> {
     ChannelSend { channel: Name<'a> },
     /// A request to a channel.
     ChannelRequest { correlation: Correlation, channel: Name<'a> },
-    /// A request to a channel or to the node, with the milliseconds for which its caller waits.
-    TimedRequest { correlation: Correlation, millis: u32, channel: Option<Name<'a>> },
+    /// A request to a channel or to the node, with the milliseconds for which its caller waits. If it `is_streamed`, the caller takes pieces.
+    TimedRequest { correlation: Correlation, millis: u32, channel: Option<Name<'a>>, is_streamed: bool },
+    /// A part of a streamed reply.
+    Piece { correlation: Correlation },
+    /// New limits for streamed replies.
+    More(&'a [u8]),
     /// The requests that their caller has given up.
     Cancel(&'a [u8]),
     /// The result of a request.
@@ -83,6 +88,12 @@ impl Command {
     pub(crate) fn of_head(head: &[u8]) -> Option<Self> {
         let &[0x5A, 0x4D, MAJOR, command, FLAGS, ..] = head else { return None };
         Self::from_number(command)
+    }
+
+    /// Returns the command that a head has if it is valid. Checks nothing else.
+    #[inline(always)]
+    pub(crate) fn hinted_by(head: &[u8]) -> Option<Self> {
+        Self::from_number(*head.get(3)?)
     }
 }
 
@@ -110,6 +121,9 @@ impl<'a> Record<'a> {
             Command::Cancel => {
                 Self::Cancel(body.take("requests", ((head.len() - BODY_AT) / 8).clamp(1, CANCELS_MAX) * 8)?)
             }
+            Command::More => {
+                Self::More(body.take("limits", ((head.len() - BODY_AT) / 16).clamp(1, MORE_MAX) * 16)?)
+            }
             Command::Closing => Self::Closing,
             Command::LastCall => {
                 Self::LastCall { revision: body.u64("revision")?, records: body.u64("records")? }
@@ -120,7 +134,7 @@ impl<'a> Record<'a> {
     }
 
     /// Parses a valid application record, and returns `None` for any other. `command` is [that of the head](Command::of_head).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn parse_payload(command: Command, head: &'a [u8], parts: usize) -> Option<Self> {
         let mut body = Reader::new(head, BODY_AT);
         let record = Self::read_payload(command, &mut body).ok()?;
@@ -136,7 +150,9 @@ impl<'a> Record<'a> {
             Command::ChannelRequest => {
                 Self::ChannelRequest { correlation: correlation(body)?, channel: channel(body)? }
             }
-            Command::TimedRequest => Self::TimedRequest {
+            Command::Piece => Self::Piece { correlation: correlation(body)? },
+            Command::TimedRequest | Command::StreamRequest => Self::TimedRequest {
+                is_streamed: command == Command::StreamRequest,
                 correlation: correlation(body)?,
                 millis: body.u32("time left")?,
                 channel: if body.is_at_end() { None } else { Some(channel(body)?) },
@@ -158,13 +174,22 @@ impl<'a> Record<'a> {
 
     /// Returns whether a head has the command of a request. Checks nothing else.
     pub(crate) fn is_request(head: &[u8]) -> bool {
-        let command = head.get(3).and_then(|number| Command::from_number(*number));
-        matches!(command, Some(Command::NodeRequest | Command::ChannelRequest | Command::TimedRequest))
+        let command = Command::hinted_by(head);
+        matches!(
+            command,
+            Some(
+                Command::NodeRequest
+                    | Command::ChannelRequest
+                    | Command::TimedRequest
+                    | Command::StreamRequest
+            )
+        )
     }
 
     /// Returns the correlation of a timed request and the field with its time left, or `None` for any other head.
     pub(crate) fn time_field(head: &mut [u8]) -> Option<(Correlation, &mut [u8; TIME_BYTES])> {
-        if head.get(3).and_then(|number| Command::from_number(*number)) != Some(Command::TimedRequest) {
+        let command = Command::hinted_by(head);
+        if !matches!(command, Some(Command::TimedRequest | Command::StreamRequest)) {
             return None;
         }
         let (correlation, rest) = head.get_mut(BODY_AT..)?.split_first_chunk_mut()?;
@@ -212,8 +237,8 @@ impl<'a> Record<'a> {
             }
             Self::Reject(reason) => out.extend_from_slice(&reason.number().to_be_bytes()),
             Self::LivenessProbe(id) | Self::LivenessAck(id) => out.extend_from_slice(&id.get().to_be_bytes()),
-            Self::Cancel(requests) => out.extend_from_slice(requests),
-            Self::TimedRequest { correlation, millis, channel } => {
+            Self::Cancel(entries) | Self::More(entries) => out.extend_from_slice(entries),
+            Self::TimedRequest { correlation, millis, channel, .. } => {
                 out.extend_from_slice(&correlation.get().to_be_bytes());
                 out.extend_from_slice(&millis.to_be_bytes());
                 if let Some(channel) = channel {
@@ -227,7 +252,9 @@ impl<'a> Record<'a> {
             }
             Self::Release(cost) => out.extend_from_slice(&cost.to_be_bytes()),
             Self::NodeSend | Self::Fragment | Self::Closing | Self::Reclaim => {}
-            Self::NodeRequest { correlation } => out.extend_from_slice(&correlation.get().to_be_bytes()),
+            Self::NodeRequest { correlation } | Self::Piece { correlation } => {
+                out.extend_from_slice(&correlation.get().to_be_bytes());
+            }
             Self::ChannelSend { channel } => put_bytes8(out, channel.as_bytes()),
             Self::ChannelRequest { correlation, channel } => {
                 out.extend_from_slice(&correlation.get().to_be_bytes());
@@ -255,7 +282,10 @@ impl<'a> Record<'a> {
             Self::Release(_) => Command::Release,
             Self::Fragment => Command::Fragment,
             Self::Cancel(_) => Command::Cancel,
-            Self::TimedRequest { .. } => Command::TimedRequest,
+            Self::TimedRequest { is_streamed: false, .. } => Command::TimedRequest,
+            Self::TimedRequest { is_streamed: true, .. } => Command::StreamRequest,
+            Self::Piece { .. } => Command::Piece,
+            Self::More(_) => Command::More,
             Self::Closing => Command::Closing,
             Self::LastCall { .. } => Command::LastCall,
             Self::NodeSend => Command::NodeSend,
@@ -272,7 +302,7 @@ impl<'a> Record<'a> {
         debug_assert!(self.carries_payload());
         BODY_AT
             + match self {
-                Self::NodeRequest { .. } => 8,
+                Self::NodeRequest { .. } | Self::Piece { .. } => 8,
                 Self::ChannelSend { channel } => 1 + channel.as_bytes().len(),
                 Self::ChannelRequest { channel, .. } => 9 + channel.as_bytes().len(),
                 Self::Reply { .. } => 9,
@@ -295,7 +325,7 @@ impl<'a> Record<'a> {
         match *self {
             Self::NodeRequest { correlation } => Some((correlation, None, u32::MAX)),
             Self::ChannelRequest { correlation, channel } => Some((correlation, Some(channel), u32::MAX)),
-            Self::TimedRequest { correlation, millis, channel } => Some((correlation, channel, millis)),
+            Self::TimedRequest { correlation, millis, channel, .. } => Some((correlation, channel, millis)),
             _ => None,
         }
     }
@@ -306,10 +336,10 @@ impl<'a> Record<'a> {
         self.command().number() >= Command::NodeSend.number()
     }
 
-    /// Returns whether this is new work for the host: a message or a request, but not a reply.
+    /// Returns whether this is new work for the host: a message or a request, but not a reply or a piece.
     #[inline]
     pub(crate) const fn carries_new_work(&self) -> bool {
-        self.carries_payload() && !matches!(self, Self::Reply { .. })
+        self.carries_payload() && !matches!(self, Self::Reply { .. } | Self::Piece { .. })
     }
 
     /// Returns whether only a peer with credit may send this record.
@@ -334,6 +364,7 @@ impl<'a> Record<'a> {
             | Self::NodeRequest { .. }
             | Self::ChannelSend { .. }
             | Self::TimedRequest { .. }
+            | Self::Piece { .. }
             | Self::ChannelRequest { .. } => 1..=PARTS_MAX,
             Self::Reply { outcome: Outcome::Reply, .. } => 0..=PARTS_MAX,
             Self::Fragment => 1..=1,
@@ -347,7 +378,8 @@ impl<'a> Record<'a> {
         let command = match self {
             // These go where the plain request goes.
             Self::TimedRequest { channel: None, .. } => Command::NodeRequest,
-            Self::TimedRequest { .. } | Self::Cancel(_) => Command::ChannelRequest,
+            Self::TimedRequest { .. } | Self::Cancel(_) | Self::More(_) => Command::ChannelRequest,
+            Self::Piece { .. } => Command::Reply,
             _ => self.command(),
         };
         let allowed = match (topology, lane) {

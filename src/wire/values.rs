@@ -21,7 +21,7 @@ macro_rules! numbered {
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// Returns the variant with this number, if there is one.
-            #[inline]
+            #[inline(always)]
             pub(crate) const fn from_number(number: u8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*
@@ -55,12 +55,15 @@ numbered! {
         Cancel = 12,
         Reclaim = 13,
         Release = 14,
+        More = 15,
         NodeSend = 16,
         NodeRequest = 17,
         ChannelSend = 18,
         ChannelRequest = 19,
         Reply = 20,
         TimedRequest = 52,
+        StreamRequest = 53,
+        Piece = 54,
     }
 }
 

@@ -34,10 +34,10 @@ const ORDER: [(&str, &str); 12] = [
     ),
     (
         "src/protocol",
-        "certificates retransmission hints shedding plain strangers transfer lifecycle closing/last_call closing/notices calls deadlines session \
+        "certificates retransmission hints shedding plain strangers watching transfer lifecycle closing/last_call closing/notices calls deadlines streams session \
          accepting time_outs fanout flushing handshake closing receiving timers absence tasks",
     ),
-    ("src/layer", "spares source shares answers goal start waiting"),
+    ("src/layer", "spares source shares answers unread goal start waiting"),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
     (
         "src/protocol/fanout",
@@ -48,7 +48,7 @@ const ORDER: [(&str, &str); 12] = [
         "replacement dialling authentication monitor client_server mesh unidentified routes",
     ),
     ("src/protocol/closing", "last_call notices confirmed_close half_close teardown scan drain host_state"),
-    ("src/protocol/receiving", "acks out_of_memory records intake ahead"),
+    ("src/protocol/receiving", "acks out_of_memory records pieces intake ahead"),
     (
         "src/protocol/session",
         "input output closing calls draining frames opening dialling displacing handshake securing accepting scan timers",

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::{accepted, emitted};
+use wakeful::internal::parsers::streams::More;
 use wakeful::internal::parsers::calls::{self, GivenUp};
 use wakeful::internal::parsers::credit::{self, Terms};
 use wakeful::internal::parsers::{
@@ -43,6 +44,7 @@ fn record(head: &[u8], parts: usize) {
         Record::Cancel(body) => {
             assert_eq!(GivenUp::each(body).flat_map(GivenUp::to_bytes).collect::<Vec<_>>(), body)
         }
+        Record::More(body) => assert_eq!(More::each(body).flat_map(More::to_bytes).collect::<Vec<_>>(), body),
         Record::ChannelSend { channel } => assert_eq!(Record::channel_of(head), Some(channel)),
         Record::TimedRequest { millis, .. } => {
             assert_eq!(

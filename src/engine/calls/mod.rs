@@ -17,6 +17,8 @@ macro_rules! calls {
 // The API docs list the methods in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod records;
 
+mod streams;
+
 mod state;
 
 mod peers;

@@ -27,6 +27,7 @@ use crate::protocol::deadlines;
 use crate::protocol::lifecycle;
 use crate::protocol::shedding;
 use crate::protocol::transfer::egress;
+use crate::protocol::watching;
 use crate::state::Core;
 use crate::state::connection::ending::ConfirmedClose;
 use crate::state::connection::{Connection, Notice, Side};
@@ -187,7 +188,11 @@ pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, requests_max: u
     if let Some(asked) = core.replies.forget_some(index.number(), most) {
         shedding::note_end(core, index, &asked, true);
     }
-    !core.replies.has_any(index.number())
+    let are_all_gone = !core.replies.has_any(index.number());
+    if are_all_gone {
+        watching::lose_peer(core, index);
+    }
+    are_all_gone
 }
 
 /// Returns when [`review_next`] has work.

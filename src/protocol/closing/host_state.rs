@@ -28,6 +28,7 @@ use crate::protocol::fanout::{draining, publishing};
 use crate::protocol::flushing;
 use crate::protocol::session::accepting;
 use crate::protocol::session::scan as sessions;
+use crate::requests::followed::Followed;
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
@@ -66,6 +67,7 @@ pub(crate) fn abandon(core: &mut Core) {
         core.table.remove(index);
     }
     while core.requests.next().is_some() {}
+    core.followed = Followed::default();
     core.ends.forget_all();
     // No connection is left, so the ordinary stop completes at once and sends nothing.
     stop(core, ClockTime::START);

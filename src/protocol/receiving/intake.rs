@@ -62,7 +62,7 @@ pub(crate) fn take_input(core: &mut Core) {
 }
 
 /// Takes the events, new connections and readable sockets of `io`. Returns false if readable sockets are left.
-#[inline]
+#[inline(always)]
 fn take_io_results(core: &mut Core) -> bool {
     if core.io.has_news() {
         monitor::drain_events(core);

@@ -5,4 +5,5 @@ pub(super) mod acks;
 pub(crate) mod ahead;
 pub(crate) mod intake;
 pub(crate) mod out_of_memory;
+pub(crate) mod pieces;
 pub(crate) mod records;

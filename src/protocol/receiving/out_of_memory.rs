@@ -36,7 +36,7 @@ pub(crate) fn lose_message(core: &mut Core, id: ConnectionId) {
     end(core, id.index());
 }
 
-/// Loses the reply that is in the handler.
+/// Loses the reply or piece that is in the handler.
 pub(crate) fn lose_reply(core: &mut Core) {
     if let Some(index) = core.handler.last_answer_from {
         end(core, index);

@@ -23,7 +23,7 @@ use crate::protocol::closing::last_call;
 use crate::protocol::handshake::{client_server, mesh};
 use crate::protocol::plain::{self, Symptom};
 use crate::protocol::transfer::{confirmation, credit, egress, places};
-use crate::protocol::{calls, deadlines, lifecycle};
+use crate::protocol::{calls, deadlines, lifecycle, streams};
 use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
@@ -52,6 +52,8 @@ pub(crate) enum ForHost<'a> {
     Request(Option<Name<'a>>, ReplyToken, StatusNanos),
     /// Pass the parts to the host as the answer to its request.
     Answer(RequestId, Outcome),
+    /// Pass the parts to `pieces::take_piece`, and then to the host as a piece of an answer.
+    Piece(Correlation),
     /// The last fragment of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
     Assembled,
 }
@@ -79,7 +81,9 @@ pub(crate) fn take_payload<'a>(
     received: &Received<'a>,
 ) -> Option<ForHost<'a>> {
     let connection = core.table.get_mut(index)?;
-    if is_message(received.head) && takes_fast_path(&core.topologies, connection, received) {
+    let command = Command::of_head(received.head);
+    let is_message = matches!(command, Some(Command::NodeSend | Command::ChannelSend));
+    if is_message && takes_fast_path(&core.topologies, connection, received) {
         let is_first = true;
         count_fast_path(core, index, is_first);
         refund_fast_path(core, index, cost(received.bytes, received.parts.len()));
@@ -90,23 +94,16 @@ pub(crate) fn take_payload<'a>(
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
-    let record =
-        Record::parse_payload(Command::of_head(received.head)?, received.head, received.parts.len())?;
+    let record = Record::parse_payload(command?, received.head, received.parts.len())?;
     let fits = !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
     if !(fits && connection.is_live() && is_allowed(&core.topologies, connection, &record)) {
         return None;
     }
     let for_host = handle_application(core, index, &record);
-    if record.is_message() {
+    if is_message {
         note_message(core, index, &for_host, received.head);
     }
     Some(for_host)
-}
-
-/// Returns whether a head has the command of a message.
-#[inline]
-pub(crate) fn is_message(head: &[u8]) -> bool {
-    matches!(Command::of_head(head), Some(Command::NodeSend | Command::ChannelSend))
 }
 
 /// Counts a message for its confirmation. If the host gets it, remembers its head for the fast path.
@@ -260,7 +257,7 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
 
 /// Returns whether the protocol allows this record on an established connection, which may be half-closed.
 #[inline(always)]
-fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
+pub(super) fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
     let fits_lane = matches!(connection.side, Side::Loopback)
         || match record.allowed(topology_kind(topologies, connection), connection.lane, sender(connection)) {
             Allowed::Yes => true,
@@ -278,12 +275,14 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
         // Payload must follow the opening probe, even if the transport has ended since, and must not come between the
         // fragments of another record.
         && (!record.carries_payload() || connection.has_opened() && connection.assembly.is_none())
-        // The records of an extension require that it was agreed: credit, calls and reclaim.
+        // The records of an extension require that it was agreed: credit, calls, streams and reclaim.
         && (!record.needs_credit() || connection.has_credit())
-        && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
-            || connection.calls.is_extended)
-        && (!matches!(record, Record::Reclaim | Record::Release(_))
-            || connection.window.has_reclaim)
+        && match record {
+            Record::TimedRequest { is_streamed: false, .. } | Record::Cancel(_) => connection.calls.is_extended,
+            Record::TimedRequest { .. } | Record::Piece { .. } | Record::More(_) => connection.calls.has_streams,
+            Record::Reclaim | Record::Release(_) => connection.window.has_reclaim,
+            _ => true,
+        }
 }
 
 /// Handles a record on a connection whose handshake is complete. It may be closing or half-closed.
@@ -332,6 +331,7 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
             }
         }
         Record::Cancel(body) => deadlines::given_up(core, index, body),
+        Record::More(body) => streams::more(core, index, body),
         Record::LastCall { revision, records } => last_call::answered(connection, revision, records),
         Record::Update(ref admission) => return handle_update(core, index, admission),
         Record::Reject(reason) => {
@@ -344,12 +344,13 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         | Record::ChannelSend { .. }
         | Record::ChannelRequest { .. }
         | Record::TimedRequest { .. }
+        | Record::Piece { .. }
         | Record::Reply { .. } => return Ok(handle_application(core, index, record)),
     }
     Ok(ForHost::Nothing)
 }
 
-/// Handles a message, a request or a reply.
+/// Handles a message, a request, a piece or a reply.
 #[inline]
 fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
     let Some(connection) = core.table.get_mut(index) else { return ForHost::Nothing };
@@ -367,8 +368,14 @@ fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
     let topology = core.topologies.get_mut(topology);
     if let Some((correlation, channel, millis)) = record.request() {
         if channel.is_none_or(|channel| topology.serves(channel)) {
-            return deadlines::open(core, owner, correlation, millis)
-                .map_or(ForHost::Nothing, |(token, status)| ForHost::Request(channel, token, status));
+            let Some((token, mut status)) = deadlines::open(core, owner, correlation, millis) else {
+                return ForHost::Nothing;
+            };
+            if matches!(record, Record::TimedRequest { is_streamed: true, .. }) {
+                status.is_streamed = true;
+                streams::open(core, &token);
+            }
+            return ForHost::Request(channel, token, status);
         }
         calls::decline(core, owner, correlation, DeclineReason::NotFound);
         return ForHost::Nothing;
@@ -380,6 +387,7 @@ fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         }
         Record::ChannelSend { .. } => core.stats.counters.misdirected += 1,
         Record::Reply { correlation, outcome } => return handle_answer(core, owner, correlation, outcome),
+        Record::Piece { correlation } => return ForHost::Piece(correlation),
         _ => {}
     }
     ForHost::Nothing
@@ -394,6 +402,10 @@ fn handle_answer<'a>(
     outcome: Outcome,
 ) -> ForHost<'a> {
     let now = core.receiving_time();
+    let outcome = match outcome {
+        Outcome::Failed(reason) => Outcome::Failed(streams::decline_reason(core, owner, correlation, reason)),
+        Outcome::Reply => outcome,
+    };
     let Some(connection) = core.table.get_mut(owner) else { return ForHost::Nothing };
     // Even a late reply shows that the peer's host is working.
     connection.calls.given_up = 0;

@@ -19,6 +19,7 @@ use super::output::{self, SharedPush};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
+use crate::requests::followed::Caller;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
@@ -268,6 +269,11 @@ pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: D
 #[inline]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
+    if !core.followed.is_empty()
+        && let Some(key) = core.sessions.links.key_at(owner)
+    {
+        core.followed.remove((Caller::Session(key), token.id().number()));
+    }
     let leaving =
         core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host.state));
     if let Some(key) = leaving {

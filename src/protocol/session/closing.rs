@@ -22,6 +22,8 @@ use crate::clock::{ClockTime, WATCH_STEP, WatchTime};
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
 use crate::io::{self, Inbound, PendingConnection};
+use crate::protocol::watching;
+use crate::requests::followed::Caller;
 use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::dial::backoff::{Backoff, STABLE_AFTER};
@@ -145,6 +147,7 @@ fn close_as(
         end_first_requests(core, key);
     }
     core.sessions.replies.forget(key.index());
+    watching::lose(core, Caller::Session(key), None);
 
     match teardown {
         Teardown::Abort(reset) => abort(core, key, reset),

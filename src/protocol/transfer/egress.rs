@@ -26,6 +26,8 @@ use self::request_times::RequestTimes;
 use crate::flow::{Control, Controls, Outgoing, Refusal, TransportLost};
 use crate::io::{Io, Quota, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
+use crate::requests::followed::Entry;
+use crate::requests::streams::Room;
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
@@ -285,6 +287,13 @@ fn note_controls(core: &mut Core, index: ConnectionIx, sent: Controls, behind_pr
             flush_soon(sending, connection);
         }
     }
+    if sent.contains(Control::More) {
+        connection.control.limits.drain(..connection.control.next_limits().len());
+        if !connection.control.limits.is_empty() {
+            connection.queue.controls.insert(Control::More);
+            flush_soon(sending, connection);
+        }
+    }
     if sent.contains(Control::LastCall) {
         connection.ledger.announced = connection.ledger.accepted;
     }
@@ -372,9 +381,22 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
         if let Some(places) = &mut connection.calls.places {
             places.is_wanted = false;
         }
+        let mut streams = std::mem::take(&mut connection.calls.refused_streams);
         let owner = core.table.get(core.table.application_lane_of(index));
-        if let Some(peer) = owner.and_then(|owner| owner.peer.clone()) {
-            core.emit(HostEvent::PeerWritable(peer));
+        let Some(peer) = owner.and_then(|owner| owner.peer.clone()) else { return };
+        core.emit(HostEvent::PeerWritable(peer.clone()));
+        // The first that is told may take all the room. So the streams take turns, beginning with the one that has waited longest.
+        streams.sort_unstable();
+        for (_, name) in streams.drain(..) {
+            if let Some(Entry { reply, producer: Some(producer), .. }) = core.followed.get(name)
+                && producer.awaits.take_if(|room| *room == Room::Queue).is_some()
+            {
+                let event = HostEvent::StreamWritable(peer.clone(), *reply);
+                core.emit(event);
+            }
+        }
+        if let Some(connection) = core.table.get_mut(index) {
+            connection.calls.refused_streams = streams;
         }
     }
 }

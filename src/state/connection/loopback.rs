@@ -2,13 +2,14 @@
 //! records never leave the engine.
 //!
 //! The caps and the pause apply to these records, too. The number of waiting messages and requests is
-//! limited, as in a socket's queue. Replies are bounded by the number of open requests. The node's connection
+//! limited, as in a socket's queue. Replies are bounded by the number of open requests, and pieces by their windows. The node's connection
 //! to itself has no deadline.
 
 use std::collections::VecDeque;
 
 use crate::io::Inbound;
 use crate::state::ids::ConnectionIx;
+use crate::wire::Command;
 
 /// Records from nodes of this engine to themselves, each with the node's connection to itself. As on the
 /// wire, replies never wait behind data.
@@ -18,6 +19,8 @@ pub(crate) struct Loopback {
     nodes: VecDeque<OwnCalls>,
     replies: VecDeque<(ConnectionIx, Inbound)>,
     replied: u64,
+    /// Whether the last record was a piece. A stream can be endless, so its pieces take turns with the calls.
+    was_piece: bool,
     spares: Vec<Inbound>,
     /// While a node's own records were handled in the last turn, the host paused or resumed. So the next
     /// turn begins with the records of peers.
@@ -99,14 +102,19 @@ impl Loopback {
 
     /// Removes the next record to handle, and returns it with its connection. The nodes take turns.
     pub(crate) fn next(&mut self, takes_calls: bool) -> Option<(ConnectionIx, Inbound)> {
-        self.replies.pop_front().inspect(|_| self.replied += 1).or_else(|| {
-            let at = self.nodes.iter().position(OwnCalls::has_work).filter(|_| takes_calls)?;
-            self.nodes.rotate_left(at + 1);
-            let node = self.nodes.back_mut()?;
-            let (record, bytes) = node.waiting.pop_front()?;
-            node.bytes -= bytes;
-            Some((node.owner, record))
-        })
+        let caller = self.nodes.iter().position(OwnCalls::has_work).filter(|_| takes_calls);
+        if !(std::mem::take(&mut self.was_piece) && caller.is_some())
+            && let Some((owner, record)) = self.replies.pop_front()
+        {
+            self.replied += 1;
+            self.was_piece = Command::of_head(record.content().head) == Some(Command::Piece);
+            return Some((owner, record));
+        }
+        self.nodes.rotate_left(caller? + 1);
+        let node = self.nodes.back_mut()?;
+        let (record, bytes) = node.waiting.pop_front()?;
+        node.bytes -= bytes;
+        Some((node.owner, record))
     }
 
     /// Takes back a handled record, so that its buffers can be used again.

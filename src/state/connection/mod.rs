@@ -28,11 +28,13 @@ use crate::io::{Inbound, Received};
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
+use crate::requests::followed;
 use crate::requests::outgoing::Requests;
 use crate::requests::places::Places;
 use crate::rotation::{AccountKey, Watermark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::FRAGMENT_HEAD;
+use crate::wire::streams::MORE_MAX;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
 /// Our end of the connection.
@@ -70,9 +72,16 @@ pub(crate) struct PendingControl {
     /// The entries of the next cancel records. Each is for a request that has left, or that a `lastCall` has
     /// counted, and they leave before further payload. That bounds their number.
     pub(crate) given_up: VecDeque<[u8; 8]>,
+    /// The entries of the next `more` records. Each follows half a window of pieces.
+    pub(crate) limits: Vec<[u8; 16]>,
 }
 
 impl PendingControl {
+    /// Returns the entries of the next `more` record.
+    pub(crate) fn next_limits(&self) -> &[[u8; 16]] {
+        self.limits.chunks(MORE_MAX).next().unwrap_or_default()
+    }
+
     /// Returns the entries of the next cancel record.
     pub(crate) fn next_cancels(&self) -> &[[u8; 8]] {
         self.given_up.as_slices().0.chunks(CANCELS_MAX).next().unwrap_or_default()
@@ -84,6 +93,10 @@ impl PendingControl {
 pub(crate) struct CallState {
     /// Whether both ends have the extension for calls.
     pub(crate) is_extended: bool,
+    /// Whether both also have that for streamed replies.
+    pub(crate) has_streams: bool,
+    /// The streams that have found the queue of this lane too full for a piece.
+    pub(crate) refused_streams: Vec<(u64, followed::Name)>,
     /// Whether the host was warned of a probe that is still unanswered.
     pub(crate) has_missed: bool,
     /// Requests that have timed out, or were cancelled after they had left, since the peer's last reply or ACK.

@@ -80,6 +80,9 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         | HostEvent::CaughtUp { .. }
         | HostEvent::CatchUpUnsupported(_)
         | HostEvent::PeerWritable(_)
+        | HostEvent::StreamWritable(..)
+        | HostEvent::GivenUp(_)
+        | HostEvent::CallerGone(..)
         | HostEvent::ChannelWritable(..) => return None,
         HostEvent::Failed { .. } => (About::Intent, Level::Warn),
         HostEvent::DescriptorsExhausted | HostEvent::DescriptorsFree { .. } | HostEvent::Stalled { .. } => {

@@ -104,7 +104,10 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
                     discarded: id.get() / 3,
                 }),
                 Command::Cancel => Record::Cancel(&[7; 16]),
-                Command::TimedRequest => Record::TimedRequest {
+                Command::More => Record::More(&[7; 32]),
+                Command::Piece => Record::Piece { correlation },
+                Command::TimedRequest | Command::StreamRequest => Record::TimedRequest {
+                    is_streamed: command == Command::StreamRequest,
                     correlation,
                     millis: reason,
                     channel: (reason % 2 == 0).then_some(channel),
@@ -190,7 +193,8 @@ proptest! {
         let length = cut.index(head.len());
         let is_whole = match head[3] {
             12 => length > 5 && length % 8 == 5,
-            52 => length == 17,
+            15 => length > 5 && length % 16 == 5,
+            52 | 53 => length == 17,
             _ => false,
         };
         prop_assert_eq!(Record::parse(&head[..length], parts).is_ok(), is_whole);

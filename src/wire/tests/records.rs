@@ -17,6 +17,8 @@ fn heads() -> Vec<(Command, Vec<u8>, usize, usize)> {
         (Command::NodeRequest, &[255; 8], 1, 255),
         (Command::ChannelSend, b"\x01c", 1, 255),
         (Command::ChannelRequest, b"\0\0\0\0\0\0\0\x05\x01c", 1, 255),
+        (Command::Piece, &[255; 8], 1, 255),
+        (Command::More, &[7; 16], 0, 0),
         (Command::Reply, b"\0\0\0\0\0\0\0\x05\0", 0, 255),
         (Command::Reply, b"\0\0\0\0\0\0\0\x05\x0D", 0, 0),
     ] {
@@ -41,12 +43,12 @@ fn a_probe_has_the_bytes_of_the_example_in_the_wire_format() {
 
 #[test]
 fn messages_requests_and_replies_carry_a_payload_and_all_but_replies_are_new_work() {
-    use Command::{ChannelRequest, ChannelSend, NodeRequest, NodeSend, Reply};
+    use Command::{ChannelRequest, ChannelSend, NodeRequest, NodeSend, Piece, Reply};
     for (command, head, least, _) in heads() {
         let record = Record::parse(&head, least).unwrap();
         let is_new_work = [NodeSend, NodeRequest, ChannelSend, ChannelRequest].contains(&command);
         assert_eq!(record.carries_new_work(), is_new_work, "{command:?}");
-        assert_eq!(record.carries_payload(), is_new_work || command == Reply, "{command:?}");
+        assert_eq!(record.carries_payload(), is_new_work || [Reply, Piece].contains(&command), "{command:?}");
         let channel = Record::channel_of(&head).map(Name::as_str);
         match command {
             ChannelSend => assert_eq!(channel, Some("c")),
@@ -123,7 +125,7 @@ fn a_fault_in_the_first_five_bytes_is_reported_with_its_position() {
 #[test]
 fn a_reserved_or_unimplemented_command_is_refused() {
     let built: Vec<u8> = Command::ALL.iter().map(|command| command.number()).collect();
-    assert_eq!(built, [1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14, 16, 17, 18, 19, 20, 52]);
+    assert_eq!(built, [1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 52, 53, 54]);
     for command in (0..=255).filter(|command| !built.contains(command)) {
         let error = fault(&[0x5A, 0x4D, 1, command, 0], 1);
         assert_eq!(error, DecodeError { at: 3, fault: Fault::Command { command } });
@@ -159,7 +161,7 @@ fn a_channel_name_has_1_to_255_bytes_of_text_without_nul() {
 
 /// The table of WIRE.md. Each row has a command and its allowed senders on three lanes: RouteMesh
 /// application, RouteMesh completion, and ClientServer. `d` is the dialler, `a` the acceptor.
-const TABLE: [(Command, &str, &str, &str); 11] = [
+const TABLE: [(Command, &str, &str, &str); 14] = [
     (Command::Hello, "d", "d", "d"),
     (Command::Admit, "a", "a", "a"),
     (Command::Reject, "da", "da", "da"),
@@ -171,6 +173,9 @@ const TABLE: [(Command, &str, &str, &str); 11] = [
     (Command::ChannelSend, "da", "", "d"),
     (Command::ChannelRequest, "da", "", "d"),
     (Command::Reply, "", "da", "a"),
+    (Command::StreamRequest, "da", "", "d"),
+    (Command::Piece, "", "da", "a"),
+    (Command::More, "da", "", "d"),
 ];
 
 #[test]

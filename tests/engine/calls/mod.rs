@@ -7,6 +7,7 @@ mod one_peer;
 mod pools;
 mod queued;
 mod selection;
+mod streams;
 mod wire;
 
 use std::time::Duration;

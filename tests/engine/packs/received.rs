@@ -396,7 +396,14 @@ fn each_record_of_the_packs_of_a_closed_connection_is_counted() {
 #[test]
 fn each_admission_announces_the_largest_pack() {
     let said = |bytes: u32| {
-        [&[2, 0, 0, 0, 8, 0, 1, 0, 0][..], &bytes.to_be_bytes(), &[3, 0, 0, 0, 0], &[5, 0, 0, 0, 0]].concat()
+        [
+            &[2, 0, 0, 0, 8, 0, 1, 0, 0][..],
+            &bytes.to_be_bytes(),
+            &[3, 0, 0, 0, 0],
+            &[5, 0, 0, 0, 0],
+            &[8, 0, 0, 0, 0],
+        ]
+        .concat()
     };
     let unlimited = said(256 << 10);
     for (limit, announced) in [(0, unlimited.clone()), (8_000, said(8_000)), (1 << 20, unlimited.clone())] {
@@ -419,8 +426,15 @@ fn each_admission_announces_the_largest_pack() {
     let small_frames: &[u8] = if node.is_direct() { &[] } else { &[7, 0, 0, 0, 0] };
     assert_eq!(
         raw.hello(&mut node, APPLICATION).extensions,
-        [&unlimited[..18], &[4, 0, 0, 0, 4, 16, 0, 0, 0], &unlimited[18..], &[6, 0, 0, 0, 0], small_frames]
-            .concat()
+        [
+            &unlimited[..18],
+            &[4, 0, 0, 0, 4, 16, 0, 0, 0],
+            &unlimited[18..23],
+            &[6, 0, 0, 0, 0],
+            small_frames,
+            &unlimited[23..]
+        ]
+        .concat()
     );
 }
 

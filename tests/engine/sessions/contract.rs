@@ -43,3 +43,22 @@ fn nothing_of_a_session_is_reused_after_a_reconnect() {
     assert_eq!((request, packet.as_packet().payload()), (asked, &b"new"[..]));
     server.is_quiet();
 }
+
+#[test]
+fn a_watched_request_is_given_up_before_its_session_closes() {
+    let mut rig = Rig::new();
+    let (socket, _) = rig.open();
+    let [watched, answered, _unwatched] = [1, 2, 3].map(|sequence| rig.asked(&socket, sequence));
+    rig.node.engine.watch_request(&watched);
+    rig.node.engine.watch_request(&answered);
+    assert_eq!(rig.node.engine.send_piece(&answered, &[b"!"]), Err(wakeful::SendError::Unsupported));
+    rig.outbox().session_reply(answered, HI).unwrap();
+    drop(socket);
+    rig.until("two events", |rig| rig.node.inbox.events.len() >= 2);
+    let first = rig.node.inbox.events.remove(0);
+    assert!(
+        matches!(first, wakeful::OwnedEvent::GivenUp { reply, .. } if reply == watched.id()),
+        "{first:?}"
+    );
+    rig.closed();
+}

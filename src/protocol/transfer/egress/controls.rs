@@ -109,6 +109,10 @@ impl ControlWriter<'_> {
                 }
                 Record::Cancel(requests.as_flattened()).emit(out);
             }
+            Control::More => {
+                Record::More(Some(self.control.next_limits()).filter(|it| !it.is_empty())?.as_flattened())
+                    .emit(out);
+            }
             Control::Closing => Record::Closing.emit(out),
             Control::Reclaim => Record::Reclaim.emit(out),
             // The queue knows the amount, and passes it as `Outgoing::Release`.
