@@ -137,7 +137,7 @@ enum wakeful_event_kind
     // The last event. The host has left `value` replies and `other_value` requests unfinished. `is_complete` is 1
     // after a drain or relocation that nothing has cut short. If it is 0, accepted work may be lost.
     WAKEFUL_EVENT_STOPPED = 15,
-    // A call that would block is worth trying again: to the channel `name`, or else to `peer`.
+    // A call that would block is worth trying again: to the channel `name`, or else to `peer`. If a piece was refused, `id` is its token.
     WAKEFUL_EVENT_WRITABLE = 16,
     // The first record of the publisher `peer` has arrived.
     WAKEFUL_EVENT_PUBLISHER_READY = 17,
@@ -189,6 +189,10 @@ enum wakeful_event_kind
     // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it is classic, uses libzmq, is another
     // implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
+    // The streamed request `id` has brought its next piece, `parts`.
+    WAKEFUL_EVENT_PIECE = 36,
+    // The caller of the watched token `id` has cancelled, has timed out or is gone. Stop its work, and call `wakeful_forget`.
+    WAKEFUL_EVENT_GIVEN_UP = 37,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -467,6 +471,8 @@ typedef struct wakeful_request_status {
     uint64_t time_left;
     // The time since this engine read the request.
     uint64_t waited;
+    // 1 if the caller takes pieces before the reply.
+    uint64_t is_streamed;
 } wakeful_request_status;
 
 // UTF-8 that ends with a NUL.
@@ -1335,6 +1341,31 @@ wakeful_status wakeful_generate_keys(struct wakeful_key_pair *keys);
 
 // Returns the text of this thread's last failed call. It is never null, and valid until the next failure.
 const char *wakeful_last_error(void);
+
+// Sends a request as `wakeful_request` does, but takes any number of `WAKEFUL_EVENT_PIECE` before its end. Only
+// `WAKEFUL_EVENT_REPLIED` says that the pieces are complete. `timeout` covers the whole stream.
+wakeful_status wakeful_request_stream(struct wakeful_engine *engine,
+                                      const struct wakeful_target *target,
+                                      const struct wakeful_bytes *parts,
+                                      size_t part_count,
+                                      uint64_t timeout,
+                                      uint64_t *request);
+
+// Pauses or resumes one stream. In a pause, its producer soon has to wait, and all other calls go on.
+wakeful_status wakeful_set_stream_paused(struct wakeful_engine *engine, uint64_t request, bool is_paused);
+
+// Sends the next piece of a claimed request, with 1 to 255 parts. `wakeful_reply` or `wakeful_decline` ends the stream.
+//
+// After `WAKEFUL_ERROR_WOULD_BLOCK`, try again at the `WAKEFUL_EVENT_WRITABLE` with this token. `WAKEFUL_ERROR_GONE` means that the
+// caller has given up, and spends the token. `WAKEFUL_ERROR_UNSUPPORTED` means that the caller takes no pieces.
+wakeful_status wakeful_send_piece(struct wakeful_engine *engine,
+                                  uint64_t token,
+                                  const struct wakeful_bytes *parts,
+                                  size_t part_count);
+
+// Asks for `WAKEFUL_EVENT_GIVEN_UP` if the caller of a claimed request gives up before its answer, or has done so already.
+wakeful_status wakeful_watch_request(struct wakeful_engine *engine,
+                                     uint64_t token);
 
 // Makes a waker for this engine. Not inside a callback.
 wakeful_status wakeful_waker_new(struct wakeful_engine *engine, struct wakeful_waker **waker);

@@ -319,6 +319,18 @@ public:
     }
     void forget() noexcept { spend(wakeful_forget); }
 
+    // The `id` of the events about its request.
+    uint64_t id() const noexcept { return id_; }
+    // Asks for `WAKEFUL_EVENT_GIVEN_UP`.
+    void watch() noexcept { wakeful_watch_request(engine_.lock().get(), id_); }
+
+    // Sends the next piece of a streamed reply. `WAKEFUL_ERROR_GONE` spends the token.
+    [[nodiscard]] Status send_piece(const PartsView& parts) noexcept {
+        const Status result = wakeful_send_piece(engine_.lock().get(), id_, parts.data(), parts.size());
+        if (result == WAKEFUL_ERROR_GONE) id_ = 0;
+        return result;
+    }
+
     // Returns whether a request that has waited in a queue should still be handled. If not, the token is spent.
     [[nodiscard]] bool check() noexcept {
         const Status result = wakeful_check_request(engine_.lock().get(), id_);
@@ -441,6 +453,14 @@ public:
     [[nodiscard]] Status request(const Target& to, const PartsView& parts, Time timeout,
                                  uint64_t* id = nullptr) noexcept {
         return wakeful_request(get(), to.get(), parts.data(), parts.size(), nanos(timeout), id);
+    }
+    [[nodiscard]] Status request_stream(const Target& to, const PartsView& parts, Time timeout,
+                                        uint64_t* id = nullptr) noexcept {
+        return wakeful_request_stream(get(), to.get(), parts.data(), parts.size(), nanos(timeout), id);
+    }
+    // Returns whether the request is a pending stream.
+    bool set_stream_paused(uint64_t id, bool is_paused) noexcept {
+        return wakeful_set_stream_paused(get(), id, is_paused) == WAKEFUL_OK;
     }
     [[nodiscard]] Status publish(const Target& to, std::string_view topic, const PartsView& parts) noexcept {
         return wakeful_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());

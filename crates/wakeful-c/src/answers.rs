@@ -18,6 +18,8 @@ pub struct wakeful_request_status {
     pub time_left: u64,
     /// The time since this engine read the request.
     pub waited: u64,
+    /// 1 if the caller takes pieces before the reply.
+    pub is_streamed: u64,
 }
 
 // SAFETY: Numbers after the size, without padding.
@@ -38,7 +40,9 @@ impl Answer<'_> {
                 self.send(outbox, token, |token| ids.unclaimed = Some((number, token)))
             } else {
                 let token = ids.claimed.remove(&number).ok_or_else(|| gone("token"))?;
+                let reply = token.id();
                 self.send(outbox, token, |token| ids.claimed.extend([(number, token)]))
+                    .map(|()| ids.unfollow(reply))
             }
         })
     }
@@ -57,7 +61,7 @@ impl Answer<'_> {
     }
 }
 
-fn with_tokens<T>(
+pub(crate) fn with_tokens<T>(
     handle: &wakeful_engine,
     body: impl FnOnce(&mut Outbox<'_>, &mut Ids) -> Result<T>,
 ) -> Result<T> {
@@ -111,7 +115,7 @@ pub extern "C" fn wakeful_forget(engine: Option<&wakeful_engine>, token: u64) ->
         with_tokens(handle, |outbox, ids| {
             let present =
                 ids.unclaimed.take_if(|(id, _)| *id == token).map(|(_, unclaimed)| unclaimed.claim());
-            outbox.forget(present.or_else(|| ids.claimed.remove(&token)).ok_or_else(|| gone("token"))?);
+            outbox.forget(present.or_else(|| ids.spend(token)).ok_or_else(|| gone("token"))?);
             Ok(())
         })
     })
@@ -124,8 +128,13 @@ pub extern "C" fn wakeful_forget(engine: Option<&wakeful_engine>, token: u64) ->
 pub extern "C" fn wakeful_check_request(engine: Option<&wakeful_engine>, token: u64) -> wakeful_status {
     enter(engine, |handle| {
         with_tokens(handle, |outbox, ids| {
-            let wanted = ids.claimed.remove(&token).and_then(|claimed| outbox.check_request(claimed));
-            ids.claimed.insert(token, wanted.ok_or_else(|| gone("token"))?);
+            let claimed = ids.claimed.remove(&token).ok_or_else(|| gone("token"))?;
+            let reply = claimed.id();
+            let Some(wanted) = outbox.check_request(claimed) else {
+                ids.unfollow(reply);
+                return Err(gone("token"));
+            };
+            ids.claimed.insert(token, wanted);
             Ok(())
         })
     })
@@ -154,6 +163,7 @@ pub unsafe extern "C" fn wakeful_token_status(
             is_cancelled: status.is_cancelled.into(),
             time_left: status.time_left.map_or(WAKEFUL_FOREVER, nanos),
             waited: nanos(status.waited),
+            is_streamed: status.is_streamed.into(),
         });
         Ok(())
     })

@@ -4,7 +4,7 @@ use std::ffi::c_void;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use wakeful::{ChannelName, ConnectionId, MeshName, NoRoute, Rid, SendError, Target};
+use wakeful::{ChannelName, ConnectionId, MeshName, NoRoute, Outbox, RequestId, Rid, SendError, Target};
 
 use crate::abi::{array, need, offer, wakeful_bytes, wakeful_text, with_slices};
 use crate::handle::{enter, wakeful_engine, with_outbox};
@@ -203,12 +203,30 @@ pub unsafe extern "C" fn wakeful_request(
     enter(engine, |handle| {
         // SAFETY: The caller's promise.
         let parts = unsafe { array(parts, part_count, "parts") }?;
-        let (to, timeout) = (resolve(handle, target)?, Duration::from_nanos(timeout));
-        with_slices(parts, |parts| {
-            let id = handle.outbox(|outbox| Ok(outbox.request(to, parts, timeout)?))?;
-            offer(request, handle.ids.borrow_mut().request(id));
-            Ok(())
+        start_request(handle, (target, parts, timeout), request, |outbox, to, parts, timeout| {
+            outbox.request(to, parts, timeout)
         })
+    })
+}
+
+/// Makes a request with `send`, and gives its id.
+#[inline(always)]
+pub(crate) fn start_request(
+    handle: &wakeful_engine,
+    (target, parts, timeout): (Option<&wakeful_target>, &[wakeful_bytes], u64),
+    request: Option<&mut MaybeUninit<u64>>,
+    send: impl FnOnce(
+        &mut Outbox<'_>,
+        Target<'_>,
+        &[&[u8]],
+        Duration,
+    ) -> std::result::Result<RequestId, SendError>,
+) -> Result {
+    let (to, timeout) = (resolve(handle, target)?, Duration::from_nanos(timeout));
+    with_slices(parts, |parts| {
+        let id = handle.outbox(|outbox| Ok(send(outbox, to, parts, timeout)?))?;
+        offer(request, handle.ids.borrow_mut().request(id));
+        Ok(())
     })
 }
 

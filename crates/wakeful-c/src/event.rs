@@ -46,7 +46,7 @@ pub enum wakeful_event_kind {
     /// The last event. The host has left `value` replies and `other_value` requests unfinished. `is_complete` is 1
     /// after a drain or relocation that nothing has cut short. If it is 0, accepted work may be lost.
     WAKEFUL_EVENT_STOPPED = 15,
-    /// A call that would block is worth trying again: to the channel `name`, or else to `peer`.
+    /// A call that would block is worth trying again: to the channel `name`, or else to `peer`. If a piece was refused, `id` is its token.
     WAKEFUL_EVENT_WRITABLE = 16,
     /// The first record of the publisher `peer` has arrived.
     WAKEFUL_EVENT_PUBLISHER_READY = 17,
@@ -98,6 +98,10 @@ pub enum wakeful_event_kind {
     /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it is classic, uses libzmq, is another
     /// implementation, or is behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
+    /// The streamed request `id` has brought its next piece, `parts`.
+    WAKEFUL_EVENT_PIECE = 36,
+    /// The caller of the watched token `id` has cancelled, has timed out or is gone. Stop its work, and call `wakeful_forget`.
+    WAKEFUL_EVENT_GIVEN_UP = 37,
 }
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name

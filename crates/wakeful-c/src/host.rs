@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use wakeful::{
     ChannelName, Completion, ConnectionId, Endpoint, Event, Failure, Generation, Host, LostReason, Outbox,
-    Packet, Parts, Peer, PublisherInfo, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome, Unclaimed,
+    Packet, Parts, Peer, PublisherInfo, ReplyId, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome,
+    Unclaimed,
 };
 
 use crate::abi::{Growing, List, nanos, need, wakeful_bytes};
@@ -51,6 +52,7 @@ impl Host for Foreign<'_> {
                 );
             }
             Event::Completed { request, outcome } => self.completed(outbox, request, outcome),
+            Event::Piece { request, parts, .. } => self.piece(outbox, request, parts),
             Event::Session(event) => self.session(outbox, event),
             other => self.change(outbox, &other),
         }
@@ -128,6 +130,16 @@ impl<'a> Foreign<'a> {
         self.handle.ids.borrow_mut().requests.remove(request).expect("each request ends once")
     }
 
+    fn piece(&self, outbox: &mut Outbox<'_>, request: RequestId, parts: Parts<'_>) {
+        let id = self.handle.ids.borrow_mut().request(request);
+        self.tell_parts(outbox, WAKEFUL_EVENT_PIECE.event().id(id), parts);
+    }
+
+    /// Returns the number of a token, unless it is spent.
+    fn token(&self, reply: ReplyId) -> Option<u64> {
+        self.handle.ids.borrow().followed.get(&reply).copied()
+    }
+
     fn completed(&self, outbox: &mut Outbox<'_>, request: RequestId, outcome: Completion<'_>) {
         let id = self.end_request(request);
         match outcome {
@@ -197,7 +209,14 @@ impl<'a> Foreign<'a> {
                 let event = WAKEFUL_EVENT_STOPPED.event().complete(is_complete);
                 event.values(unfinished.replies as u64, unfinished.requests as u64)
             }
-            Event::Writable { peer: Some(peer), .. } => WAKEFUL_EVENT_WRITABLE.about(self.peer(peer)),
+            Event::GivenUp { reply, .. } => {
+                let Some(token) = self.token(reply) else { return };
+                WAKEFUL_EVENT_GIVEN_UP.event().id(token)
+            }
+            Event::Writable { peer: Some(peer), reply, .. } => {
+                let Some(token) = reply.map_or(Some(0), |reply| self.token(reply)) else { return };
+                WAKEFUL_EVENT_WRITABLE.about(self.peer(peer)).id(token)
+            }
             Event::Writable { topology, channel, .. } => {
                 let event = WAKEFUL_EVENT_WRITABLE.about(other_end.insert(place(topology.as_str(), None)));
                 event.name(channel.map_or("", ChannelName::as_str))

@@ -7,12 +7,13 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use wakeful::{
-    ChannelName, Confirmation, Confirmed, ConnectionId, Engine, Peer, PeerCertificate, ReplyToken, RequestId,
-    Session, SessionId, TopologyName, Unclaimed,
+    ChannelName, Confirmation, Confirmed, ConnectionId, Engine, Peer, PeerCertificate, ReplyId, ReplyToken,
+    RequestId, Session, SessionId, TopologyName, Unclaimed,
 };
 
 use crate::abi::{Growing, wakeful_bytes};
 use crate::peer::wakeful_peer;
+use crate::status::{Result, gone, invalid};
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<CounterHasher>>;
 
@@ -27,6 +28,8 @@ pub(crate) struct Ids {
     pub(crate) schemes: HashMap<ChannelName, String>,
     pub(crate) requests: Table<RequestId, u64>,
     pub(crate) claimed: Map<u64, ReplyToken>,
+    /// The numbers of the claimed tokens that an event may name.
+    pub(crate) followed: Map<ReplyId, u64>,
     pub(crate) deferred: Map<u64, Confirmation>,
     /// The token of the running callback. It is removed when the callback returns.
     pub(crate) unclaimed: Option<(u64, Unclaimed<'static>)>,
@@ -155,6 +158,24 @@ impl Ids {
             (Known::new(numbers, bytes, session.certificate(), None), session.clone())
         });
         Rc::clone(known)
+    }
+
+    pub(crate) fn claimed_token(&self, number: u64) -> Result<&ReplyToken> {
+        let is_present = self.unclaimed.as_ref().is_some_and(|(id, _)| *id == number);
+        let missing = || if is_present { invalid("token", "claim it first") } else { gone("token") };
+        self.claimed.get(&number).ok_or_else(missing)
+    }
+
+    /// Removes a claimed token, so that no event names it any more.
+    pub(crate) fn spend(&mut self, number: u64) -> Option<ReplyToken> {
+        self.claimed.remove(&number).inspect(|token| self.unfollow(token.id()))
+    }
+
+    #[inline]
+    pub(crate) fn unfollow(&mut self, reply: ReplyId) {
+        if !self.followed.is_empty() {
+            self.followed.remove(&reply);
+        }
     }
 
     pub(crate) fn request(&mut self, request: RequestId) -> u64 {

@@ -27,6 +27,7 @@ mod state;
 #[cfg(test)]
 mod stated;
 mod status;
+mod streams;
 mod threads;
 mod tls;
 mod values;

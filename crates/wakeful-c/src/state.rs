@@ -18,7 +18,7 @@ pub struct wakeful_key_pair {
     pub secret_key: [c_char; 41],
 }
 
-fn pressure(is_paused: bool) -> Pressure {
+pub(crate) fn pressure(is_paused: bool) -> Pressure {
     if is_paused { Pressure::Paused } else { Pressure::Running }
 }
 
