@@ -127,15 +127,27 @@ impl Handle {
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<OwnedParts, RequestError> {
-        let to = to.into();
+        let request = self.start_request::<false>(to.into(), parts, timeout).await?;
+        Reply { handle: self, request, has_ended: false }.await
+    }
+
+    /// Waits until the engine accepts a request.
+    #[inline]
+    pub(crate) fn start_request<'a, const TAKES_PIECES: bool>(
+        &'a self,
+        to: Target<'a>,
+        parts: &'a [&'a [u8]],
+        timeout: Duration,
+    ) -> impl Future<Output = Result<RequestId, RequestError>> {
         let mut attempt =
             Attempt::new(self.state(), Goal::Call { to, parts, is_request: true, timeout: Some(timeout) });
         // Only a request that has to wait needs the clock. The engine times the rest.
         let mut since = None::<Instant>;
-        let accepted = poll_fn(|context| {
+        poll_fn(move |context| {
             let waited = since.map(|since| since.elapsed());
             if waited.is_none_or(|waited| waited < timeout) || attempt.refusal.is_none() {
-                let sent = attempt.poll(context, |state| state.request(to, parts, timeout, waited));
+                let sent =
+                    attempt.poll(context, |state| state.request::<TAKES_PIECES>(to, parts, timeout, waited));
                 if sent.is_ready() {
                     return sent.map_err(RequestError::Refused);
                 }
@@ -152,9 +164,7 @@ impl Handle {
             let limit = cut.filter(|cut| waited < *cut).unwrap_or(timeout);
             attempt.wake_at(*since.get_or_insert_with(Instant::now) + limit.min(WAIT_MAX), context);
             Poll::Pending
-        });
-        let request = accepted.await?;
-        Reply { handle: self, request, has_ended: false }.await
+        })
     }
 
     #[cold]
@@ -488,15 +498,7 @@ impl Future for Reply<'_> {
     type Output = Result<OwnedParts, RequestError>;
 
     fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut state = self.handle.lock();
-        let Entry::Occupied(mut call) = state.host.calls.entry(self.request) else {
-            unreachable!("only this future removes its request, unless it was dropped");
-        };
-        if let Call::Pending(waker) = call.get_mut() {
-            waker.clone_from(context.waker());
-            return Poll::Pending;
-        }
-        let Call::Ended(result) = call.remove() else { unreachable!("only a drop cancels the request") };
+        let result = ready!(Call::poll(&mut self.handle.lock().host.calls, self.request, context));
         self.has_ended = true;
         Poll::Ready(result)
     }
@@ -508,12 +510,6 @@ impl Drop for Reply<'_> {
             return;
         }
         let request = self.request;
-        self.handle.state().run_soon(move |State { engine, host }| {
-            if let Some(Call::Pending(_)) = host.calls.remove(&request) {
-                // The engine still reports the end of the request.
-                host.calls.insert(request, Call::Cancelled);
-                engine.cancel(request);
-            }
-        });
+        self.handle.state().run_soon(move |state| state.cancel(request));
     }
 }

@@ -1,7 +1,8 @@
 //! What lies behind the lock: the engine, and the host that sorts its events into queues and futures.
 
+use std::collections::hash_map;
 use std::mem;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
@@ -25,6 +26,7 @@ use crate::parts::{INLINE_BYTES, OwnedParts};
 use crate::pauses::Place;
 use crate::queue::{Entry, Queue, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
+use crate::streams::Streams;
 
 const REQUESTS: Load = Load { records: 256, bytes: 4 << 20 };
 pub(crate) const MESSAGES: Load = Load { records: 1024, bytes: 4 << 20 };
@@ -50,6 +52,26 @@ pub(crate) enum Call {
     Cancelled,
 }
 
+impl Call {
+    /// Takes the end of a request, or has the task woken when that comes.
+    #[inline]
+    pub(crate) fn poll(
+        calls: &mut FxHashMap<RequestId, Self>,
+        request: RequestId,
+        context: &Context<'_>,
+    ) -> Poll<Result<OwnedParts, RequestError>> {
+        let hash_map::Entry::Occupied(mut call) = calls.entry(request) else {
+            unreachable!("only its future removes a request, unless that was dropped");
+        };
+        if let Self::Pending(waker) = call.get_mut() {
+            waker.clone_from(context.waker());
+            return Poll::Pending;
+        }
+        let Self::Ended(result) = call.remove() else { unreachable!("only a drop cancels the request") };
+        Poll::Ready(result)
+    }
+}
+
 /// What the present turn has brought.
 #[derive(Default)]
 struct News {
@@ -66,6 +88,7 @@ pub(crate) struct Dispatcher {
     pub(crate) events: Queues<OwnedEvent>,
     /// The engine chooses the keys, so a fast hash is safe.
     pub(crate) calls: FxHashMap<RequestId, Call>,
+    pub(crate) streams: Streams,
     pub(crate) answers: Answers,
     pub(crate) bursts: Bursts,
     pub(crate) causes: Causes,
@@ -103,6 +126,7 @@ impl State {
             published: Queues::new(Some("published records"), PUBLISHED),
             events: Queues::new(None, EVENTS),
             calls: FxHashMap::default(),
+            streams: Streams::default(),
             answers: Answers::default(),
             bursts: Bursts::default(),
             causes: Causes::default(),
@@ -151,7 +175,7 @@ impl State {
 
     /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
     #[inline]
-    pub(crate) fn request(
+    pub(crate) fn request<const TAKES_PIECES: bool>(
         &mut self,
         to: Target<'_>,
         parts: &[&[u8]],
@@ -159,7 +183,11 @@ impl State {
         waited: Option<Duration>,
     ) -> Result<RequestId, SendError> {
         let left = waited.map_or(timeout, |waited| timeout.saturating_sub(waited));
-        let request = if self.host.bursts.expects_lone_call() {
+        let request = if TAKES_PIECES {
+            let request = self.host.outbox(&mut self.engine).request_stream(to, parts, left)?;
+            self.host.streams.open(request);
+            request
+        } else if self.host.bursts.expects_lone_call() {
             self.host.outbox(&mut self.engine).request(to, parts, left)?
         } else {
             self.engine.request(to, parts, left)?
@@ -174,6 +202,15 @@ impl State {
             host.review_pauses(callee, engine);
         }
         Ok(request)
+    }
+
+    /// Gives up a request whose future was dropped.
+    pub(crate) fn cancel(&mut self, request: RequestId) {
+        if let Some(Call::Pending(_)) = self.host.calls.remove(&request) {
+            // The engine still reports the end of the request.
+            self.host.calls.insert(request, Call::Cancelled);
+            self.engine.cancel(request);
+        }
     }
 
     /// Takes a call out of those that wait.
@@ -197,6 +234,7 @@ impl State {
     ) -> Result<(), SendError> {
         let mut outbox = self.host.outbox(&mut self.engine);
         self.host.bursts.note_call(clock::coarse_nanos);
+        self.host.streams.end(token.id());
         let (answers, answer) = (&mut self.host.answers, answer.map_or_else(Answer::Decline, Answer::Parts));
         answers.send(&mut outbox, token, answer).map_err(|refused| {
             answers.decline(&mut outbox, refused.token, DeclineReason::InternalFailure);
@@ -415,6 +453,7 @@ impl Dispatcher {
             queue.unpark(&mut self.wakeups);
             while queue.pop().is_some() {}
         }
+        self.streams.wake_all(&mut self.wakeups);
         self.requests.wake(&mut self.wakeups);
         self.messages.wake(&mut self.wakeups);
         self.published.wake(&mut self.wakeups);
@@ -522,6 +561,9 @@ impl Dispatcher {
                 self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
                 return self.complete(request, outcome, outbox);
             }
+            Event::GivenUp { reply, .. } | Event::Writable { reply: Some(reply), .. } => {
+                return self.streams.wake(reply, &mut self.wakeups);
+            }
             // Without a handler of sessions, the engine fails their requests.
             Event::Writable { .. } | Event::Session(SessionEvent::Request { .. }) => return,
             Event::Gap { publisher, topic, missed, .. } => {
@@ -566,6 +608,14 @@ impl Dispatcher {
             Event::Published { publisher, topic, parts, sequence, .. } => {
                 let parts = OwnedParts::copy(topic, parts.iter());
                 self.queue_published(Published { publisher: publisher.clone(), parts, sequence }, outbox);
+            }
+            Event::Piece { request, parts, .. } => {
+                match (self.streams.push(request, parts, outbox), self.calls.get(&request)) {
+                    (Some(true), Some(Call::Pending(reader))) => self.wakeups.push(reader.clone()),
+                    // The program has made this request in `Handle::with`. The stream of events could discard a piece.
+                    (None, None) => _ = outbox.cancel(request),
+                    _ => {}
+                }
             }
             _ => return self.on_notice(event, outbox),
         }

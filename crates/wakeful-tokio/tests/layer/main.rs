@@ -14,6 +14,7 @@ mod overload;
 mod pools;
 mod queues;
 mod requests;
+mod streams;
 mod support;
 mod topologies;
 mod waiting;
