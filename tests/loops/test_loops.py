@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -152,11 +153,11 @@ def test_a_trader_sends_bursts_and_drains_its_open_orders(loop, server, endpoint
         assert trader.returncode == (1 if unsent else 0)
 
 
-def post(path, body):
+def post(path, body, route=b"/orders"):
     caller = socket.socket(socket.AF_UNIX)
     caller.connect(path)
     caller.settimeout(PATIENCE)
-    caller.sendall(b"POST /orders HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+    caller.sendall(b"POST %s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (route, len(body), body))
     return caller
 
 
@@ -183,6 +184,12 @@ def test_the_gateway_outlives_its_server_takes_bursts_and_drains(loop, server, e
             for _ in range(times):
                 next(take(server, 1)).decline(reason)
             assert response(caller)[0] == status
+
+        with post(path, b"abandoned"):
+            abandoned = next(take(server, 1))
+        # The order's time-out is 10 s.
+        assert server.given_up(abandoned, timeout=8)
+        abandoned.decline()
 
         caller = post(path, b"last")
         held = list(take(server, 1))
@@ -215,3 +222,37 @@ def test_the_gateway_answers_all_orders_of_a_rolling_restart(loop, endpoint, tmp
             successor.serve("orders", endpoint)
             answer(take(successor, len(orders)))
             assert [response(caller) for caller in callers] == [(200, order) for order in orders]
+
+
+@pytest.mark.parametrize("loop", GATEWAYS)
+def test_tokens_stream_across_a_rolling_restart_and_stop_when_the_client_leaves(loop, tmp_path):
+    path, endpoints = f"{tmp_path}/http", [f"ipc://{tmp_path}/worker-{number}" for number in range(2)]
+    arguments = ["-m", "uvicorn", "tokens:app", "--uds", path, "--loop", loop, "--no-access-log"]
+    prompts = [b"".join(b"%d.%d " % (job, word) for word in range(30)) for job in range(12)]
+    with ExitStack() as stack:
+
+        def start(endpoint):
+            worker = stack.enter_context(Program(sys.executable, "tokens.py", endpoint))
+            worker.expect("ready")
+            return worker
+
+        gateway = stack.enter_context(Program(sys.executable, *arguments, WORKERS=",".join(endpoints)))
+        gateway.expect("Uvicorn running")
+        workers = [start(endpoint) for endpoint in endpoints]
+        callers = [post(path, prompt, b"/generate") for prompt in prompts]
+        workers[0].expect("finished")
+        for number, endpoint in enumerate(endpoints):
+            workers[number].terminate()
+            assert workers[number].wait(PATIENCE) == 0
+            assert "stopped" not in workers[number].output
+            workers[number] = start(endpoint)
+        assert [response(caller) for caller in callers] == [(200, prompt) for prompt in prompts]
+
+        workers[0].terminate()
+        assert workers[0].wait(PATIENCE) == 0
+        # The whole job would take 200 s.
+        with post(path, b"word " * 10_000, b"/generate") as caller:
+            while b"word" not in caller.recv(4096):
+                pass
+        workers[1].expect("stopped")
+        assert response(post(path, b"next ", b"/generate")) == (200, b"next ")

@@ -68,13 +68,28 @@ async def place(engine: wakeful.AsyncEngine, order: bytes) -> wakeful.Reply:
     return await engine.request("orders", order, timeout=max(deadline - time.monotonic(), 0))
 
 
+async def place_unless_gone(engine: wakeful.AsyncEngine, request: Request) -> wakeful.Reply:
+    """Cancels the order if the HTTP client leaves, so that the server can stop."""
+    placing = asyncio.create_task(place(engine, await request.body()))
+    # After the body, the only message is that of a disconnect.
+    leaving = asyncio.ensure_future(request.receive())
+    try:
+        await asyncio.wait([placing, leaving], return_when=asyncio.FIRST_COMPLETED)
+        if not placing.done():
+            raise ClientDisconnect
+        return placing.result()
+    finally:
+        placing.cancel()
+        leaving.cancel()
+
+
 @app.post("/orders")
 async def order(request: Request) -> Response:
     engine: wakeful.AsyncEngine = request.app.state.engine
     try:
-        reply = await place(engine, await request.body())
+        reply = await place_unless_gone(engine, request)
     except ClientDisconnect as error:
-        raise HTTPException(400, "the order is incomplete") from error
+        raise HTTPException(400, "the client has left") from error
     except wakeful.TooLargeError as error:
         raise HTTPException(413, "the order is too large") from error
     except wakeful.SendError as error:

@@ -14,6 +14,7 @@ use crate::content::Content;
 use crate::errors;
 use crate::events::{Origin, record};
 use crate::shared::Shared;
+use crate::state::State;
 use crate::sync::lock;
 use crate::values::{Packet, Session};
 
@@ -55,6 +56,8 @@ impl Duty {
         let is_connected = self.shared.with(|state| {
             let mut slot = lock(&self.token);
             let token = slot.take().ok_or_else(|| errors::state("the request is already answered"))?;
+            state.inbox.streams.note_caller(token.id());
+            state.wake_streams();
             let may_wait = state.begin_call(is_large);
             match state.call(may_wait, |outbox, unsent| unsent.send(outbox, token, answer)) {
                 Ok(()) => Ok(true),
@@ -70,6 +73,18 @@ impl Duty {
         })??;
         self.release_engine();
         Ok(is_connected)
+    }
+
+    /// Lends the token, unless the request is answered. `shared` is the engine that the program has named.
+    pub(crate) fn with_token<T>(
+        &self,
+        shared: &Shared,
+        work: impl FnOnce(&mut State, Option<&w::ReplyToken>) -> T,
+    ) -> PyResult<T> {
+        if !std::ptr::eq(shared, &raw const *self.shared) {
+            return Err(errors::argument("request", "it belongs to another engine"));
+        }
+        shared.with(|state| work(state, lock(&self.token).as_ref()))
     }
 
     fn status(&self) -> PyResult<Option<w::RequestStatus>> {
@@ -121,6 +136,12 @@ record!(Request with origin {
     #[getter]
     fn is_expired(&self) -> PyResult<bool> {
         Ok(self.duty.status()?.is_none_or(w::RequestStatus::is_expired))
+    }
+
+    /// Whether the caller takes pieces before the reply. It is false once the request is answered or its caller is gone.
+    #[getter]
+    fn is_streamed(&self) -> PyResult<bool> {
+        Ok(self.duty.status()?.is_some_and(|status| status.is_streamed))
     }
 
     /// Answers with 0 to 255 parts. Returns false if the caller's connection has ended.

@@ -9,7 +9,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 use wakeful as w;
 
-use crate::arguments::{request_time, time_out};
+use crate::answers::Request;
+use crate::arguments::{Parts, request_time, time_out};
 use crate::calls::{self, Call, Wait};
 use crate::clock::now;
 use crate::engine::{self, BaseEngine};
@@ -17,6 +18,7 @@ use crate::errors;
 use crate::inbox::Receiver;
 use crate::shared::Shared;
 use crate::state::{BUDGET, State};
+use crate::streams::{self, Pieces};
 use crate::values::RequestId;
 use crate::waiters::Want;
 
@@ -161,6 +163,53 @@ impl Engine {
         timeout: Option<f64>,
     ) -> PyResult<RequestId> {
         self.start(to, parts, timeout, Receiver::Inbox).map(RequestId)
+    }
+
+    /// Sends a request whose reply can be streamed, and returns its pieces. `timeout` covers the whole stream. Before the request is sent, this waits and
+    /// raises as `request` does.
+    #[pyo3(signature = (to, /, *parts, timeout))]
+    fn request_stream(
+        this: &Bound<'_, Self>,
+        to: &Bound<'_, PyAny>,
+        parts: &Bound<'_, PyTuple>,
+        timeout: f64,
+    ) -> PyResult<Pieces> {
+        let request = this.get().start(to, parts, Some(timeout), Receiver::Stream)?;
+        Ok(Pieces::new(this.as_any(), &this.get().0, request))
+    }
+
+    /// Sends the next piece of a streamed reply, and waits while the caller is behind. `request.reply` ends the stream.
+    ///
+    /// Returns false if the caller has given up or is gone, so stop the job then. It also does if the caller takes no pieces. The request is
+    /// then declined as `InvalidOperation`.
+    #[pyo3(signature = (request, /, *parts))]
+    fn send_piece(&self, request: &Request, parts: &Bound<'_, PyTuple>) -> PyResult<bool> {
+        let (py, parts) = (parts.py(), Parts::read(parts)?);
+        self.0.log_earlier(py)?;
+        loop {
+            match streams::send_piece(&self.0, request, &parts)? {
+                Ok(is_taken) => return Ok(is_taken),
+                Err(wish) => self.0.step(py, None, Want::Stream(wish))?,
+            }
+        }
+    }
+
+    /// Waits until the caller of a request has cancelled it, has timed out or is gone, and returns true. Returns false after `timeout`, or once
+    /// the request is answered. So a job can call it in place of `time.sleep`, or between its steps with a `timeout` of 0.
+    #[pyo3(signature = (request, /, timeout = None))]
+    fn given_up(&self, py: Python<'_>, request: &Request, timeout: Option<f64>) -> PyResult<bool> {
+        let end = time_out(timeout)?.map(|timeout| now() + timeout);
+        let mut left = None;
+        loop {
+            match streams::given_up(&self.0, request)? {
+                Ok(has_given_up) => return Ok(has_given_up),
+                Err(_) if left == Some(Duration::ZERO) => return Ok(false),
+                Err(wish) => {
+                    left = end.map(|end| end.saturating_duration_since(now()));
+                    self.0.step(py, left, Want::Stream(wish))?;
+                }
+            }
+        }
     }
 
     /// Cancels a submitted request. Returns whether it was still pending.

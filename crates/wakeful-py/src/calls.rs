@@ -141,7 +141,7 @@ impl<'a, 'py> Call<'a, 'py> {
     ) -> PyResult<Result<w::RequestId, SendError>> {
         let timeout = arguments::request_time(wait.left())?;
         let is_large = matches!(&self.0, Form::Record(_, parts) if parts.is_large());
-        let may_wait = state.begin_call(is_large || receiver == Receiver::Inbox);
+        let may_wait = state.begin_call(is_large || receiver != Receiver::Caller);
         let mut last = state.channel.take();
         let sent = match &self.0 {
             Form::Record(to, parts) => {
@@ -151,13 +151,18 @@ impl<'a, 'py> Call<'a, 'py> {
                     Goal::Call { to, parts, is_request: true, timeout: wait.timeout },
                     |state| {
                         state.call(may_wait, |outbox, _| {
-                            let request = outbox.request(to, parts, timeout)?;
+                            let request = if receiver == Receiver::Stream {
+                                outbox.request_stream(to, parts, timeout)?
+                            } else {
+                                outbox.request(to, parts, timeout)?
+                            };
                             waited.inspect(|waited| note_wait(outbox, request, *waited));
                             Ok(request)
                         })
                     },
                 )
             }
+            Form::Packet(..) if receiver == Receiver::Stream => Err(SendError::Unsupported),
             Form::Packet(to, packet) => wait.in_order(state, Goal::Session(*to, true), |state| {
                 state.call(may_wait, |outbox, _| {
                     packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
@@ -168,6 +173,9 @@ impl<'a, 'py> Call<'a, 'py> {
         state.channel = last;
         let Ok(request) = sent else { return Ok(sent) };
         state.inbox.pending.insert(request, receiver);
+        if receiver == Receiver::Stream {
+            state.inbox.streams.open(request);
+        }
         if state.inbox.has_paused() {
             let outbox = &mut state.engine.outbox();
             let callee = if let Form::Packet(to, _) = self.0 {

@@ -91,6 +91,14 @@ record!(Reply {
     }
 });
 
+/// A part of a streamed reply.
+#[pyclass(frozen, module = "wakeful")]
+pub(crate) struct Piece {
+    pub(crate) content: Content,
+}
+
+record!(Piece {});
+
 /// A published record.
 #[pyclass(frozen, module = "wakeful")]
 pub(crate) struct Published {

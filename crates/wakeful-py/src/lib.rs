@@ -24,6 +24,7 @@ mod progress;
 mod register;
 mod shared;
 mod state;
+mod streams;
 mod sync;
 mod values;
 mod waiters;
@@ -43,9 +44,11 @@ mod _native {
     #[pymodule_export]
     use crate::engine::BaseEngine;
     #[pymodule_export]
-    use crate::events::{Message, Published, Reply};
+    use crate::events::{Message, Piece, Published, Reply};
     #[pymodule_export]
     use crate::shared::{close_all, has_engines};
+    #[pymodule_export]
+    use crate::streams::{Awaited, Pieces};
     #[pymodule_export]
     use crate::values::{Packet, Peer, RequestId, Session, Target, Tls};
 

@@ -207,6 +207,7 @@ impl State {
         self.inbox.run_timers(&mut self.engine, turned_at);
         self.inbox.waiting.follow(&mut self.engine, has_read);
         self.wake_waiting();
+        self.wake_threads_of_streams();
         self.followers.follow(&self.inbox);
         (self.turned_at, self.burst, self.may_have_logged) = (turned_at, 0, true);
         self.has_hint |= logs::collect(&mut self.lines);
@@ -230,6 +231,7 @@ impl State {
     /// Declines the requests that Python has dropped.
     pub(crate) fn settle(&mut self) {
         for token in self.abandoned.try_iter() {
+            self.inbox.streams.note_caller(token.id());
             self.inbox.decline(&mut self.engine, token, w::DeclineReason::InternalFailure);
         }
     }
@@ -248,6 +250,7 @@ impl State {
         self.settle();
         stop(&mut self.engine, &mut self.inbox);
         self.note_change();
+        self.wake_streams();
         self.followers.follow(&self.inbox);
     }
 
@@ -275,6 +278,23 @@ impl State {
             } else {
                 self.followers.wake(Want::Turn(ticket));
             }
+        }
+    }
+
+    /// Wakes the readers and producers of streams for which a call has changed something.
+    #[inline]
+    pub(crate) fn wake_streams(&mut self) {
+        if !self.inbox.streams.met.is_empty() {
+            self.wake_threads_of_streams();
+            self.ring();
+        }
+    }
+
+    /// An event loop fetches its own.
+    #[inline]
+    fn wake_threads_of_streams(&mut self) {
+        if self.bell.is_none() {
+            self.inbox.streams.met.drain(..).for_each(|wish| self.followers.wake(Want::Stream(wish)));
         }
     }
 
@@ -317,7 +337,12 @@ impl State {
     }
 
     pub(crate) fn has_news(&self) -> bool {
-        self.inbox.len() + self.inbox.answers.len() + self.lines.len() + self.woken.len() > 0
+        self.inbox.len()
+            + self.inbox.answers.len()
+            + self.lines.len()
+            + self.woken.len()
+            + self.inbox.streams.met.len()
+            > 0
     }
 
     /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.

@@ -10,6 +10,7 @@ use wakeful as w;
 use wakeful::internal::Ticket;
 
 use crate::inbox::Inbox;
+use crate::inbox::streams::Wish;
 
 /// What a thread waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,6 +22,7 @@ pub(crate) enum Want {
     Answer(w::RequestId),
     /// The turn of its call to try again.
     Turn(Ticket),
+    Stream(Wish),
 }
 
 impl Want {
@@ -30,6 +32,7 @@ impl Want {
             Self::EventOrWake => inbox.len() > 0,
             Self::Answer(request) => inbox.answers.iter().any(|(answered, _)| *answered == request),
             Self::Turn(ticket) => inbox.waiting.is_woken(ticket),
+            Self::Stream(wish) => inbox.streams.is_met(wish),
         }
     }
 }

@@ -3,13 +3,15 @@
 import atexit as _atexit
 
 from . import _exit, _native
-from ._asyncio import AsyncEngine
+from ._asyncio import AsyncEngine, AsyncPieces
 from ._native import (
     BaseEngine,
     Engine,
     Message,
     Packet,
     Peer,
+    Piece,
+    Pieces,
     Published,
     Reply,
     Request,
@@ -74,6 +76,7 @@ from .events import (
 __all__ = [
     "ArgumentError",
     "AsyncEngine",
+    "AsyncPieces",
     "BaseEngine",
     "CatchUpUnsupported",
     "CaughtUp",
@@ -99,6 +102,8 @@ __all__ = [
     "NoRouteError",
     "Packet",
     "Peer",
+    "Piece",
+    "Pieces",
     "Published",
     "PublisherDisconnected",
     "PublisherLost",

@@ -10,17 +10,23 @@ import weakref
 from collections import OrderedDict
 from contextlib import suppress
 from time import monotonic
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from ._native import BaseEngine, Packet, Reply, RequestId, Session, Topic, Wait
-from .errors import ClosedError, ConcurrentUseError
+from ._native import Awaited, BaseEngine, Packet, Piece, Pieces, Reply, Request, RequestId, Session, Topic, Wait
+from .errors import ClosedError, ConcurrentUseError, StateError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from typing_extensions import Buffer, Self, Unpack
 
     from ._native import _EngineOptions, _Payload, _To
     from .events import Event
 
+_T = TypeVar("_T")
+
+# The kinds of call that `_attempt` takes.
+_MESSAGE, _REQUEST, _STREAM = range(3)
 # A task that never has to wait lets the other tasks run after these seconds.
 _SLICE = 0.002
 # A cancelled task delivers what it has sent for at most these seconds.
@@ -48,6 +54,10 @@ class _Line(OrderedDict[object, "asyncio.Future[None]"]):
     def advance(self) -> None:
         if self:
             _release(next(iter(self.values())))
+
+    def release_all(self) -> None:
+        for future in self.values():
+            _release(future)
 
     def leave(self, place: object) -> None:
         self.pop(place, None)
@@ -88,6 +98,8 @@ class AsyncEngine(BaseEngine):
         self._readers = _Line()
         # The calls that wait, by their tickets. The native module decides their order.
         self._waiting = _Line()
+        # The readers and producers of streams that wait.
+        self._streams: dict[Awaited, _Line] = {}
         # For a short delay, uvloop returns a plain handle, which does not know its time.
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0
@@ -115,9 +127,9 @@ class AsyncEngine(BaseEngine):
         """Sends a message. Waits for a ready peer and for room. If it raises or is cancelled, nothing was sent."""
         if monotonic() > self._yield_at:
             await self._yield()
-        result = self._attempt(to, parts, timeout, False, None)
+        result = self._attempt(to, parts, timeout, _MESSAGE, None)
         if isinstance(result, Wait):
-            await self._insist(to, parts, False, result)
+            await self._insist(to, parts, _MESSAGE, result)
         elif self._waiting:
             self._wake()
 
@@ -135,12 +147,11 @@ class AsyncEngine(BaseEngine):
     async def request(self, to: Any, /, *parts: Any, timeout: float = 10.0) -> Any:
         """Sends a request, and returns its reply. Cancelling the task cancels the request."""
         self._check_loop()
-        result = self._attempt(to, parts, timeout, True, None)
+        result = self._attempt(to, parts, timeout, _REQUEST, None)
         if isinstance(result, Wait):
-            result = await self._insist(to, parts, True, result)
+            result = await self._insist(to, parts, _REQUEST, result)
         elif self._waiting:
             self._wake()
-        assert result is not None
         answer = self._requests[result] = self._loop.create_future()
         self._callbacks.awaited.add(answer)
         try:
@@ -151,6 +162,21 @@ class AsyncEngine(BaseEngine):
                 self._give_up(result)
             # An exception of the future would otherwise keep this frame, and so the caller's requests, in a cycle.
             del answer
+
+    def request_stream(self, to: _To, /, *parts: _Payload, timeout: float) -> AsyncPieces:
+        """Prepares a request whose reply can be streamed. `async with` sends it, and `timeout` covers the whole stream."""
+        return AsyncPieces(self, to, parts, timeout)
+
+    async def send_piece(self, request: Request, /, *parts: _Payload) -> bool:
+        """Sends the next piece of a streamed reply, as `Engine.send_piece` does. If it is cancelled, nothing was sent."""
+        return await self._repeat(lambda: self._send_piece(request, parts))
+
+    async def given_up(self, request: Request, /, timeout: float | None = None) -> bool:
+        """Waits until the caller has cancelled, has timed out or is gone, as `Engine.given_up` does."""
+        try:
+            return await asyncio.wait_for(self._repeat(lambda: self._given_up(request)), timeout)
+        except asyncio.TimeoutError:
+            return self._given_up(request) is True
 
     def __aiter__(self) -> Self:
         """Waits for each event, until the engine has stopped. Tasks that iterate side by side share the events."""
@@ -265,8 +291,8 @@ class AsyncEngine(BaseEngine):
             if not answer.done():
                 answer.set_exception(ClosedError("the engine is closed"))
         self._readers.advance()
-        for waiting in self._waiting.values():
-            _release(waiting)
+        for line in (self._waiting, *self._streams.values()):
+            line.release_all()
 
     def _check_loop(self) -> None:
         if asyncio.get_running_loop() is not self._loop:
@@ -278,19 +304,33 @@ class AsyncEngine(BaseEngine):
         await asyncio.sleep(0)
         self._yield_at = monotonic() + _SLICE
 
-    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> RequestId | None:
+    async def _insist(self, to: Any, parts: tuple[Any, ...], kind: int, wait: Wait) -> Any:
         """Repeats a refused call whenever it is its turn, until it succeeds or raises."""
         ticket = wait.ticket
         try:
             while True:
                 await self._wait(self._waiting, ticket, wait.seconds)
-                result = self._attempt(to, parts, None, is_request, wait)
+                result = self._attempt(to, parts, None, kind, wait)
                 if not isinstance(result, Wait):
                     return result
                 wait = result
         finally:
             self._waiting.pop(ticket, None)
             self._wake(ticket)
+
+    async def _repeat(self, attempt: Callable[[], _T | Awaited]) -> _T:
+        """Repeats an attempt at a stream until it need not wait."""
+        if monotonic() > self._yield_at:
+            await self._yield()
+        while isinstance(result := attempt(), Awaited):
+            line, place = self._streams.setdefault(result, _Line()), object()
+            try:
+                await self._wait(line, place, None)
+            finally:
+                line.pop(place, None)
+                if not line:
+                    del self._streams[result]
+        return result
 
     def _wake(self, leaving: int | None = None) -> None:
         """Wakes the calls that may try now."""
@@ -323,6 +363,9 @@ class AsyncEngine(BaseEngine):
                 answer.set_exception(result)
             else:
                 answer.set_result(result)
+        for awaited in pumped.met:
+            if awaited in self._streams:
+                self._streams[awaited].release_all()
         if pumped.has_events:
             self._readers.advance()
         if self._waiting:
@@ -336,3 +379,62 @@ class AsyncEngine(BaseEngine):
                 self._timer = self._loop.call_at(when, self._callbacks.on_timer)
                 self._timer_at = when
         self._log()
+
+
+class AsyncPieces:
+    """The pieces of a streamed reply, as `Pieces` has them. Leaving `async with`, or dropping this, cancels the request.
+
+    The request is sent on entering, or else with the first step of the iteration.
+    """
+
+    def __init__(self, engine: AsyncEngine, to: _To, parts: tuple[_Payload, ...], timeout: float) -> None:
+        self._engine = engine
+        self._unsent: tuple[_To, tuple[_Payload, ...], float] | None = (to, parts, timeout)
+        self._pieces: Pieces | None = None
+
+    @property
+    def reply(self) -> Reply:
+        """The reply that has ended the stream. It exists once the iteration has ended."""
+        return self._sent().reply
+
+    def close(self) -> None:
+        """Cancels the request unless it has ended, and discards the pieces that wait."""
+        self._unsent = None
+        if self._pieces is not None:
+            self._pieces.close()
+
+    async def __aenter__(self) -> Self:
+        if self._unsent is not None:
+            engine, (to, parts, timeout), self._unsent = self._engine, self._unsent, None
+            engine._check_loop()
+            result = engine._attempt(to, parts, timeout, _STREAM, None)
+            if isinstance(result, Wait):
+                try:
+                    result = await engine._insist(to, parts, _STREAM, result)
+                except asyncio.CancelledError:
+                    # Nothing was sent, and a reader that times each piece will ask again.
+                    self._unsent = (to, parts, timeout)
+                    raise
+            elif engine._waiting:
+                engine._wake()
+            self._pieces = result
+        return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        self.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Piece:
+        if self._unsent is not None:
+            await self.__aenter__()
+        piece: Piece | None = await self._engine._repeat(self._sent()._take)
+        if piece is None:
+            raise StopAsyncIteration
+        return piece
+
+    def _sent(self) -> Pieces:
+        if self._pieces is None:
+            raise StateError("the request of this stream was not sent")
+        return self._pieces

@@ -6,6 +6,7 @@
 mod fanout;
 mod pauses;
 mod requests;
+pub(crate) mod streams;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, 
 
 use self::pauses::{Pauses, Slowed};
 use self::requests::{Requests, Sender};
+use self::streams::Streams;
 use crate::content::Copied;
 use crate::events::Origin;
 use crate::notices::{Field, Notice};
@@ -87,6 +89,8 @@ pub(crate) enum Outcome {
 pub(crate) enum Receiver {
     Inbox,
     Caller,
+    /// The reader of its pieces.
+    Stream,
     Nobody,
 }
 
@@ -130,6 +134,7 @@ pub(crate) struct Inbox {
     pub(crate) pending: HashMap<w::RequestId, Receiver>,
     /// The ends of requests that a caller waits for.
     pub(crate) answers: Vec<(w::RequestId, Outcome)>,
+    pub(crate) streams: Streams,
     /// The answers of the program that wait for room.
     pub(crate) unsent: Answers,
     /// Whether the engine has a strict budget.
@@ -178,6 +183,7 @@ impl Inbox {
             failures: HashMap::new(),
             pending: HashMap::new(),
             answers: Vec::new(),
+            streams: Streams::default(),
             unsent: Answers::default(),
             is_strict: false,
             may_suggest_thread: false,
@@ -429,6 +435,7 @@ impl Inbox {
         match self.pending.remove(&request) {
             Some(Receiver::Inbox) => self.push(Item::Ended(request, outcome), Kind::Counted(Counted::Own), 0),
             Some(Receiver::Caller) => self.answers.push((request, outcome)),
+            Some(Receiver::Stream) => self.streams.end(request, outcome),
             Some(Receiver::Nobody) | None => {}
         }
     }
@@ -442,6 +449,9 @@ impl Inbox {
             self.requests.unpark();
         }
         match event {
+            Event::GivenUp { reply, .. } | Event::Writable { reply: Some(reply), .. } => {
+                return self.streams.note_caller(*reply);
+            }
             Event::Writable { .. } if !self.wants_writable => return,
             Event::Disconnected { peer, .. } => {
                 self.review_pauses(Some(Source::Connection(peer.connection())), outbox);
@@ -470,6 +480,7 @@ impl Inbox {
             }
             Event::Stopped { unfinished, is_complete, .. } => {
                 self.is_stopped = true;
+                self.streams.note_stop();
                 let has_dropped = self.has_dropped_in_drain == Some(true);
                 return self.push_notice(Notice::stopped(*unfinished, *is_complete && !has_dropped));
             }
@@ -552,6 +563,7 @@ impl w::Host for Inbox {
             Event::Published { publisher, topic, parts, sequence, .. } => {
                 self.published(publisher, topic, (parts, sequence), outbox);
             }
+            Event::Piece { request, parts, .. } => self.streams.push(request, parts, outbox),
             Event::Gap { publisher, topic, missed, .. } => self.gap(publisher, topic, missed),
             Event::Session(event) => self.on_session_event(event, outbox),
             event => self.notice(&event, outbox),
