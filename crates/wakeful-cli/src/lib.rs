@@ -84,6 +84,8 @@ enum Task {
     /// Each part of a reply is printed as a line. On a terminal, control characters appear as dots. A
     /// pipe or a file gets every byte.
     ///
+    /// The pieces of a streamed reply are printed as they come. --timeout covers all of them.
+    ///
     /// With --lines, the replies are printed in input order, and each request has its own --timeout. A
     /// request that is declined as ShuttingDown is retried within that time, so later lines may be
     /// handled before it. Any other failure ends the command, and the error names the line.

@@ -11,12 +11,13 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use wakeful::internal::OfferFlowControl;
 use wakeful::{
-    CloseReason, DeclineReason, Engine, Event, Outbox, Server, SessionEvent, SessionListener, host_fn,
+    CloseReason, DeclineReason, Engine, Event, Outbox, OwnedEvent, Server, SessionEvent, SessionListener,
+    host_fn,
 };
 use wakeful_testkit::Config;
 use wakeful_testkit::{any, channel, in_real_time, ms, rid, transport};
 
-use super::call::{Call, command, numbers, patiently, refuses, times_out};
+use super::call::{Call, command, numbers, patiently, refuses, times_out, turn_until};
 use super::keys::File;
 use super::process::{Node, binary, text};
 
@@ -107,6 +108,60 @@ fn replies_keep_the_order_of_their_lines_and_a_failure_names_its_line() {
     let engine = transport::engine(Config::default());
     let call = serve(engine, "request --lines --concurrency 4", b"a\nb\nbad\nd\n", backwards);
     assert_eq!(call.fails(1, "line 3: the request was declined"), b"a\nb\n");
+}
+
+#[test]
+fn request_prints_the_pieces_of_each_line_in_order_and_repeats_no_stream_that_has_begun() {
+    const PIECES: usize = 2_000;
+    let piece = |line: &[u8], number: usize| [line, format!("{number:9999}").as_bytes()].concat();
+    let mut held = Vec::new();
+    let mut produce = |event: Event<'_>, outbox: &mut Outbox<'_>| {
+        if let Event::Request { parts, token, .. } = event {
+            held.push((token.claim(), parts.get(0).unwrap().to_vec(), 0));
+        }
+        // The later stream runs first, and is paused until the earlier one is printed.
+        for (token, line, mut sent) in std::mem::take(&mut held).into_iter().rev() {
+            while sent < PIECES && outbox.send_piece(&token, &[&piece(&line, sent)]).is_ok() {
+                sent += 1;
+            }
+            match &line[..] {
+                _ if sent < PIECES => held.insert(0, (token, line, sent)),
+                b"a" => outbox.reply(token, &[b"end"]).unwrap(),
+                _ => outbox.decline(token, DeclineReason::ShuttingDown).unwrap(),
+            }
+        }
+    };
+    let mut engine = transport::engine(Config::default());
+    let bound = engine.serve(Server::new(channel(), rid("s"), any())).unwrap();
+    let call = Call::start(&format!("request --lines --concurrency 2 {}", to(bound.as_str())), b"a\nb\n");
+    let reader = std::thread::spawn(|| call.fails(1, "line 2: the request was declined"));
+    while !reader.is_finished() {
+        engine.wait(Some(ms(10))).unwrap();
+        engine.turn(&mut produce).polled().unwrap();
+    }
+    let pieces = |line: &'static [u8]| (0..PIECES).map(move |number| piece(line, number));
+    let lines = Vec::from_iter(pieces(b"a").chain([b"end".to_vec()]).chain(pieces(b"b")).chain([Vec::new()]));
+    assert!(reader.join().unwrap() == lines.join(&b'\n'));
+}
+
+#[test]
+fn request_prints_a_piece_before_its_stream_ends() {
+    in_real_time("the peer is another process");
+    let (mut server, at) = wakeful_testkit::Node::server("server");
+    let mut call = Call::start(&format!("request {} --json go", to(at.as_str())), b"");
+    let is_request = |event: &OwnedEvent| matches!(event, OwnedEvent::Request { .. });
+    turn_until(&mut server, |server| server.inbox.events.iter().any(is_request));
+    let Some(OwnedEvent::Request { token, .. }) = server.events().into_iter().find(is_request) else {
+        panic!()
+    };
+    server.engine.send_piece(&token, &[b"first"]).unwrap();
+    server.engine.flush();
+    let mut lines = BufReader::new(call.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), r#"{"parts":["first"],"piece":true}"#);
+    server.engine.reply(token, &[b"end"]).unwrap();
+    server.engine.flush();
+    assert_eq!(lines.next().unwrap().unwrap(), r#"{"parts":["end"]}"#);
+    call.succeeds();
 }
 
 /// Starts `send`. Pauses the server once the command is connected, and then gives the command its input.

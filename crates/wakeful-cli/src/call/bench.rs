@@ -149,7 +149,7 @@ impl<'a> Run<'a> {
             let (mut outbox, mut refusal) = (caller.engine.outbox(), None);
             let mut now = Instant::now();
             while self.open.len() < self.at_once && !self.is_over(limit, now) && refusal.is_none() {
-                match caller.route.request(&mut outbox, &[&self.payload], timeout) {
+                match caller.route.request(&mut outbox, &[&self.payload], timeout, false) {
                     Ok(request) => {
                         self.open.insert(request, now);
                         (self.sent, last_sent) = (self.sent + 1, now);

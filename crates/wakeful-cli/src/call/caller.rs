@@ -61,12 +61,14 @@ impl Route<'_> {
         outbox: &mut Outbox<'_>,
         parts: &[&[u8]],
         time: Duration,
+        takes_pieces: bool,
     ) -> Result<RequestId, SendError> {
         match (self.remote, self.sessions.first().copied(), parts) {
             (Remote::Sessions(name, codec), Some(session), [payload]) => {
                 outbox.session_request(session, Packet::new(name, payload).with_codec(codec), time)
             }
             (Remote::Sessions(..), None, _) => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
+            _ if takes_pieces => outbox.request_stream(self.target()?, parts, time),
             _ => outbox.request(self.target()?, parts, time),
         }
     }

@@ -72,6 +72,7 @@ pub fn copies_for_line(event: &Event<'_>) -> usize {
     let (Event::Message { parts, .. }
     | Event::Request { parts, .. }
     | Event::Published { parts, .. }
+    | Event::Piece { parts, .. }
     | Event::Completed { outcome: Completion::Reply(parts), .. }) = event
     else {
         return 0;
