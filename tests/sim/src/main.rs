@@ -29,6 +29,7 @@ mod retained;
 mod run;
 mod sessions;
 mod setup;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -73,6 +74,9 @@ struct Flags {
     /// Play only the scenes of feeds, on the direct transport.
     #[arg(long, conflicts_with_all = ["sessions", "fuzz", "direct"])]
     feeds: bool,
+    /// Play only the scene of streamed replies, on both transports.
+    #[arg(long, conflicts_with_all = ["sessions", "fuzz", "direct", "feeds"])]
+    streams: bool,
     /// Stop after the first failure.
     #[arg(long)]
     until_failure: bool,
@@ -97,6 +101,8 @@ fn main() -> ExitCode {
     let play = |seed, is_traced| {
         if flags.sessions {
             sessions::run(seed, is_traced)
+        } else if flags.streams {
+            streams::run(seed)
         } else if flags.feeds {
             run::run_feed(seed, is_traced)
         } else {

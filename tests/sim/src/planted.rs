@@ -7,7 +7,7 @@ use plants::{PLANTS, Plant, switch};
 use wakeful::Transport;
 
 use crate::run::{self, Mode};
-use crate::sessions;
+use crate::{sessions, streams};
 
 /// Returns the names of all planted faults, and `all`.
 pub fn names() -> Vec<&'static str> {
@@ -30,6 +30,8 @@ pub fn play(name: &str, transport: Transport, first: u64, seeds: u64) -> io::Res
             simulated::set_planted(planted);
             if plant.name.starts_with("session-") {
                 sessions::run(seed, false).failure
+            } else if plant.name.starts_with("stream-") {
+                streams::run(seed).failure
             } else if plant.name.starts_with("feed-") {
                 run::run_feed(seed, false).failure
             } else {

@@ -40,6 +40,8 @@ enum Kind {
     Record(Source),
     /// A record that ends a request. Its event does not name its connection.
     Answer(RequestId),
+    /// A piece of a streamed reply.
+    Piece,
     /// An event that ends a request.
     Unanswered(RequestId),
     /// An event of a task that makes no turn due.
@@ -70,13 +72,14 @@ impl Kind {
             Event::Completed { request, .. } | Event::Session(SessionEvent::Completed { request, .. }) => {
                 Self::Answer(*request)
             }
+            Event::Piece { .. } => Self::Piece,
             Event::DescriptorsExhausted | Event::Stalled { .. } => Self::Incidental,
             _ => Self::Event,
         }
     }
 
     fn is_record(self) -> bool {
-        matches!(self, Self::Record(_) | Self::Answer(_))
+        matches!(self, Self::Record(_) | Self::Answer(_) | Self::Piece)
     }
 }
 

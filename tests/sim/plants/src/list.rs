@@ -2,8 +2,8 @@
 
 /// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
 /// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
-/// names begin with `session-`, runs on the direct transport for those with `direct-`, and the scenes of feeds for
-/// those with `feed-`. Entries with one name are one fault.
+/// names begin with `session-`, runs on the direct transport for those with `direct-`, the scenes of feeds for
+/// those with `feed-`, and the scene of streamed replies for those with `stream-`. Entries with one name are one fault.
 pub struct Plant {
     pub name: &'static str,
     pub file: &'static str,
@@ -751,5 +751,61 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/transfer/places.rs",
         text: "if has_freed && places.is_wanted {",
         by: "if !PLANTED && has_freed && places.is_wanted {",
+    },
+    // A producer ignores the limit of its stream.
+    Plant {
+        name: "stream-no-window",
+        file: "protocol/streams.rs",
+        text: "if !producer.has_room() {",
+        by: "if !PLANTED && !producer.has_room() {",
+    },
+    // A paused stream still gets new limits.
+    Plant {
+        name: "stream-no-pause",
+        file: "requests/streams.rs",
+        text: "(!self.is_paused &&",
+        by: "((PLANTED || !self.is_paused) &&",
+    },
+    // The end of a pause sends no limit.
+    Plant {
+        name: "stream-no-resume",
+        file: "protocol/streams.rs",
+        text: "count(core, request, 0);",
+        by: "if !PLANTED { count(core, request, 0); }",
+    },
+    // A limit names its stream without regard to withdrawn requests.
+    Plant {
+        name: "stream-wrong-position",
+        file: "protocol/streams.rs",
+        text: "- connection.ledger.withdrawn.before(position.serial)",
+        by: "- connection.ledger.withdrawn.before(position.serial) * u64::from(!PLANTED)",
+    },
+    // A piece that finds the queue half full gets no `Writable`.
+    Plant {
+        name: "stream-forgotten-refusal",
+        file: "protocol/streams.rs",
+        text: "connection.calls.refused_streams.push((producer.served_at, name));",
+        by: "if !PLANTED { connection.calls.refused_streams.push((producer.served_at, name)); }",
+    },
+    // A stream that has begun can be shed.
+    Plant {
+        name: "stream-shed",
+        file: "protocol/streams.rs",
+        text: "if is_first {",
+        by: "if is_first && !PLANTED {",
+    },
+    // A cancel does not wake a blocked producer.
+    Plant {
+        name: "stream-blocked-for-good",
+        file: "protocol/watching.rs",
+        text: "awaits.and(peer)",
+        by: "awaits.and(peer).filter(|_| !PLANTED)",
+    },
+    // The requests of a lost caller are not given up.
+    Plant {
+        name: "stream-silent-loss",
+        file: "protocol/watching.rs",
+        text: "if core.followed.first_of(caller).is_some() {",
+        by: "if !PLANTED && core.followed.first_of(caller).is_some() {",
     },
 ];

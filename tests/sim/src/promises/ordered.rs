@@ -53,6 +53,7 @@ impl Ordered {
                     self.fail("a cancelled request has ended before one that was cancelled earlier".into());
                 }
             }
+            Kind::Piece => {}
             Kind::Incidental | Kind::Event => self.event(event),
         }
     }

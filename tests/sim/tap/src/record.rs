@@ -11,7 +11,7 @@ pub(crate) const PIECE: u8 = 9;
 pub(crate) const LAST_CALL: u8 = 11;
 const REPLY: u8 = 20;
 const MESSAGES: [u8; 2] = [16, 18];
-const REQUESTS: [u8; 3] = [17, 19, 52];
+const REQUESTS: [u8; 4] = [17, 19, 52, 53];
 /// The first record of a pack follows this many bytes, and that of a numbered envelope the second.
 const FIRST_AT: usize = 5;
 const NUMBERED_AT: usize = 27;
