@@ -15,11 +15,13 @@ mod aeron_ipc;
 mod iceoryx;
 mod layer;
 mod omq;
+mod pieces;
 #[cfg(feature = "zenoh")]
 mod zenoh;
 
 use std::time::Duration;
 
+use wakeful::Transport;
 use wakeful_benchkit::contest::Show::{P50, P99, Rate, SenderMemory};
 use wakeful_benchkit::contest::{Column, Contest, Row, print_together};
 use wakeful_benchkit::engine::Wakeful;
@@ -30,6 +32,7 @@ use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
 
 use crate::layer::WakefulTokio;
+use crate::pieces::Pieces;
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct]);
 const DIRECT_BEST: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectBulk]);
@@ -85,7 +88,7 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
-const CONTESTS: [Contest; 5] = [
+const CONTESTS: [Contest; 6] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand messages a second",
@@ -110,6 +113,25 @@ const CONTESTS: [Contest; 5] = [
         rows: &[
             Row("open64", "64 are open", deferred(Closed(64)), Rate),
             Row("open1000", "1,000 are open", deferred(Closed(1_000)), Rate),
+        ],
+    },
+    Contest {
+        name: "streams",
+        unit: "thousand records a second",
+        rounds: 9,
+        columns: &[
+            Column("pieces", "pieces, direct", &[&Pieces(Transport::Direct)]),
+            Column("direct", "messages, direct", &[&Wakeful::Direct]),
+            Column("pieces-libzmq", "pieces, libzmq", &[&Pieces(Transport::Libzmq)]),
+            Column("wakeful", "messages, libzmq", &[&Wakeful::Libzmq]),
+            OMQ,
+        ],
+        versus: &["direct", "omq"],
+        rows: &[
+            Row("64", "64 B", Job::new(Bursts, 64), Rate),
+            Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
+            Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
+            Row("1m", "1 MiB", Job::new(Bursts, 1 << 20), Rate),
         ],
     },
     Contest {
