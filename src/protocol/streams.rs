@@ -61,16 +61,14 @@ pub(crate) fn send_piece(core: &mut Core, token: &ReplyToken, parts: &[&[u8]]) -
         return Err(SendError::WouldBlock);
     }
     // Like the messages of a server, pieces leave half of the queue to replies.
-    let (batched, cost) = (batch::batched_bytes(bytes, parts.len()), cost(bytes, parts.len()));
-    let is_crowded = !connection.queue.is_half_empty_for(batched);
-    if is_crowded && !(producer.may_overdraw(cost) && connection.queue.has_room(batched)) {
+    if !connection.queue.is_half_empty_for(batch::batched_bytes(bytes, parts.len())) {
         if producer.awaits.replace(Room::Queue) != Some(Room::Queue) {
             connection.calls.refused_streams.push((producer.served_at, name));
         }
         return Err(calls::would_block(connection));
     }
     let (before, is_first) = (*producer, !producer.has_begun());
-    producer.count(cost, is_crowded);
+    producer.count(cost(bytes, parts.len()));
     producer.served_at = connection.ledger.accepted;
     if let Err(error) = calls::send_admitted(core, lane, &piece, parts, bytes) {
         core.followed.producer(name).into_iter().for_each(|producer| *producer = before);

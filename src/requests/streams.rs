@@ -6,16 +6,11 @@
 
 use crate::wire::streams::FIRST_LIMIT;
 
-/// What a stream may add to a crowded send queue. Otherwise each small piece of a quiet stream would wait for a turn among busy ones.
-const OVERDRAFT_MAX: u64 = 8 << 10;
-
 /// The end that sends the pieces.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Producer {
     sent: u64,
     limit: u64,
-    /// The cost of its pieces since one last found the queue uncrowded.
-    overdraft: u64,
     /// The number of its last piece among the records of its connection.
     pub(crate) served_at: u64,
     /// Why its last piece was refused, until the host is told to try again.
@@ -30,8 +25,7 @@ pub(crate) enum Room {
 }
 
 impl Producer {
-    pub(crate) const NEW: Self =
-        Self { sent: 0, limit: FIRST_LIMIT, overdraft: 0, served_at: 0, awaits: None };
+    pub(crate) const NEW: Self = Self { sent: 0, limit: FIRST_LIMIT, served_at: 0, awaits: None };
 
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
@@ -42,14 +36,9 @@ impl Producer {
         self.sent > 0
     }
 
-    pub(crate) fn may_overdraw(&self, cost: u64) -> bool {
-        self.overdraft + cost <= OVERDRAFT_MAX
-    }
-
     #[inline]
-    pub(crate) fn count(&mut self, cost: u64, is_crowded: bool) {
+    pub(crate) fn count(&mut self, cost: u64) {
         self.sent += cost;
-        self.overdraft = if is_crowded { self.overdraft + cost } else { 0 };
     }
 
     /// Applies a limit of the caller. Returns whether the host must be told to try again.
@@ -117,7 +106,7 @@ mod tests {
                     0 if producer.has_room() => {
                         assert!(pieces.iter().sum::<u64>() < window);
                         pieces.push_back(50 + dice.size(&[64, 64 << 10, 2 << 20]) as u64);
-                        producer.count(pieces[pieces.len() - 1], false);
+                        producer.count(pieces[pieces.len() - 1]);
                     }
                     0 => {
                         producer.awaits = Some(Room::Window);

@@ -1356,7 +1356,8 @@ wakeful_status wakeful_set_stream_paused(struct wakeful_engine *engine, uint64_t
 
 // Sends the next piece of a claimed request, with 1 to 255 parts. `wakeful_reply` or `wakeful_decline` ends the stream.
 //
-// After `WAKEFUL_ERROR_WOULD_BLOCK`, try again at the `WAKEFUL_EVENT_WRITABLE` with this token. `WAKEFUL_ERROR_GONE` means that the
+// After `WAKEFUL_ERROR_WOULD_BLOCK`, try again at the `WAKEFUL_EVENT_WRITABLE` with this token. If the caller of a watched
+// request gives up, only `WAKEFUL_EVENT_GIVEN_UP` comes. `WAKEFUL_ERROR_GONE` means that the
 // caller has given up, and spends the token. `WAKEFUL_ERROR_UNSUPPORTED` means that the caller takes no pieces.
 wakeful_status wakeful_send_piece(struct wakeful_engine *engine,
                                   uint64_t token,

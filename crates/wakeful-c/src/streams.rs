@@ -49,7 +49,8 @@ pub extern "C" fn wakeful_set_stream_paused(
 
 /// Sends the next piece of a claimed request, with 1 to 255 parts. `wakeful_reply` or `wakeful_decline` ends the stream.
 ///
-/// After `WAKEFUL_ERROR_WOULD_BLOCK`, try again at the `WAKEFUL_EVENT_WRITABLE` with this token. `WAKEFUL_ERROR_GONE` means that the
+/// After `WAKEFUL_ERROR_WOULD_BLOCK`, try again at the `WAKEFUL_EVENT_WRITABLE` with this token. If the caller of a watched
+/// request gives up, only `WAKEFUL_EVENT_GIVEN_UP` comes. `WAKEFUL_ERROR_GONE` means that the
 /// caller has given up, and spends the token. `WAKEFUL_ERROR_UNSUPPORTED` means that the caller takes no pieces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_send_piece(

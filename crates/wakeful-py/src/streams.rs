@@ -62,6 +62,9 @@ impl Pieces {
                 return Err(errors::state("the stream is closed"));
             }
             // Otherwise a stream that is gone has given its end to another thread, which is about to store it.
+            if next.is_none() {
+                py.detach(std::thread::yield_now);
+            }
             match next.flatten() {
                 None => return Ok(Err(Wish::Piece(self.request))),
                 Some(Next::Piece(copied)) => return Ok(Ok(Some(Piece { content: copied.into_python(py)? }))),

@@ -2,6 +2,8 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from kit import ANY, PATIENCE, Make, eventually, pair, running, until
@@ -134,5 +136,18 @@ def test_an_async_wait_for_a_caller_ends_with_the_answer_and_a_reader_with_the_c
             await client.close(0)
             with pytest.raises(w.ClosedError):
                 await reading
+
+    asyncio.run(main())
+
+
+def test_an_async_reader_that_times_each_piece_keeps_the_time_out_of_its_stream(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with w.AsyncEngine() as client:
+            client.connect("orders", f"ipc://{tmp_path}/nobody")
+            pieces = client.request_stream("orders", b"?", timeout=0.3)
+            with pytest.raises(w.NoRouteError):
+                for _ in range(100):
+                    with suppress(asyncio.TimeoutError):
+                        await asyncio.wait_for(anext(pieces), 0.1)
 
     asyncio.run(main())

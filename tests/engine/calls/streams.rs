@@ -267,13 +267,6 @@ fn streams_that_share_a_full_queue_take_turns() {
         }));
     }
     assert!(sent.iter().all(|pieces| *pieces >= 8), "{sent:?}");
-    settle(&mut [&mut server, &mut caller]);
-    let (quiet, busy) = all.split_first().unwrap();
-    for token in busy {
-        while server.engine.send_piece(token, &[&piece[..20_000]]).is_ok() {}
-    }
-    let small = (0..1_000).take_while(|_| server.engine.send_piece(quiet, &[&[0; 12]]).is_ok()).count();
-    assert!(small >= 128, "a quiet stream sends only {small} pieces");
 }
 
 #[test]

@@ -115,10 +115,9 @@ impl Open<'_> {
         let Some(number) = self.pending.get(&request) else { return };
         let at = number - self.first;
         let (_, out) = self.order[at].pieces.get_or_insert((request, Vec::new()));
-        let had_room = out.len() < UNPRINTED_MAX;
         self.form.append(out, parts, true);
         // A repeated line may wait for the very worker that sends this stream.
-        if had_room && out.len() >= UNPRINTED_MAX && !self.has_repeat_before(at) {
+        if out.len() >= UNPRINTED_MAX && !self.has_repeat_before(at) {
             self.pressures.push((request, Pressure::Paused));
         }
     }

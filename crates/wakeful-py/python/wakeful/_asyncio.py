@@ -391,6 +391,7 @@ class AsyncPieces:
         self._engine = engine
         self._unsent: tuple[_To, tuple[_Payload, ...], float] | None = (to, parts, timeout)
         self._pieces: Pieces | None = None
+        self._is_closed = False
 
     @property
     def reply(self) -> Reply:
@@ -399,7 +400,7 @@ class AsyncPieces:
 
     def close(self) -> None:
         """Cancels the request unless it has ended, and discards the pieces that wait."""
-        self._unsent = None
+        self._unsent, self._is_closed = None, True
         if self._pieces is not None:
             self._pieces.close()
 
@@ -409,15 +410,18 @@ class AsyncPieces:
             engine._check_loop()
             result = engine._attempt(to, parts, timeout, _STREAM, None)
             if isinstance(result, Wait):
+                end = monotonic() + timeout
                 try:
                     result = await engine._insist(to, parts, _STREAM, result)
                 except asyncio.CancelledError:
                     # Nothing was sent, and a reader that times each piece will ask again.
-                    self._unsent = (to, parts, timeout)
+                    self._unsent = None if self._is_closed else (to, parts, max(end - monotonic(), 0))
                     raise
             elif engine._waiting:
                 engine._wake()
             self._pieces = result
+            if self._is_closed:
+                self.close()
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
