@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use crate::{accepted, emitted};
-use wakeful::internal::parsers::streams::More;
 use wakeful::internal::parsers::calls::{self, GivenUp};
 use wakeful::internal::parsers::credit::{self, Terms};
+use wakeful::internal::parsers::streams::More;
 use wakeful::internal::parsers::{
     Admission, AdmissionChange, Assembly, KeptAdmission, Pool, Record, batch, limit, reject_reason,
 };
