@@ -30,7 +30,7 @@ pub(crate) fn take_piece(
     Some(request)
 }
 
-/// Returns the request of a piece for which `records::take_payload` and [`take_piece`] would only count, if its stream has room.
+/// Returns the request of a piece for which `records::take_payload` and [`take_piece`] would only count. The caller checks the stream's room.
 pub(crate) fn stream_of_fast_path(
     core: &Core,
     index: ConnectionIx,

@@ -205,7 +205,7 @@ class AsyncEngine(BaseEngine):
     async def close(self, timeout: float | None = None) -> int:
         """Waits for what was sent, stops the engine, and frees its sockets, as `Engine.close` does.
 
-        If its task is cancelled, the close goes on in the background. Ctrl-C ends it at once.
+        Ctrl-C ends this wait at once. If its task is cancelled otherwise, the close goes on in the background.
         """
         return await self._close_in_executor(timeout, is_cancelled=False)
 
