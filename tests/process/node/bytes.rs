@@ -145,6 +145,48 @@ fn request_prints_the_pieces_of_each_line_in_order_and_repeats_no_stream_that_ha
 }
 
 #[test]
+fn request_pauses_a_later_stream_only_once_the_answer_to_a_repeated_line_has_begun() {
+    const PIECE: [u8; 9_999] = [b'b'; _];
+    in_real_time("the peer is another process");
+    let (mut server, at) = wakeful_testkit::Node::server("server");
+    let call = Call::start(&format!("request --lines --concurrency 2 {}", to(at.as_str())), b"a\nb\n");
+    let reader = std::thread::spawn(|| call.succeeds());
+    let next_token = |server: &mut wakeful_testkit::Node| {
+        let is_request = |event: &OwnedEvent| matches!(event, OwnedEvent::Request { .. });
+        turn_until(server, |server| server.inbox.events.iter().any(is_request));
+        let at = server.inbox.events.iter().position(is_request).unwrap();
+        let OwnedEvent::Request { token, .. } = server.inbox.events.remove(at) else { panic!() };
+        token
+    };
+    let (first, later) = (next_token(&mut server), next_token(&mut server));
+    server.engine.decline(first, DeclineReason::ShuttingDown).unwrap();
+    let (repeated, mut sent) = (next_token(&mut server), 0);
+    let mut produce = |server: &mut wakeful_testkit::Node| {
+        server.engine.wait(Some(ms(2))).unwrap();
+        server.now = std::time::Instant::now();
+        let _ = server.turn();
+        loop {
+            match server.engine.send_piece(&later, &[&PIECE]) {
+                Ok(()) => sent += 1,
+                Err(error) => break assert_eq!(error, wakeful::SendError::WouldBlock),
+            }
+        }
+        sent
+    };
+    while produce(&mut server) < 2_000 {}
+    let unpaused = produce(&mut server);
+    server.engine.send_piece(&repeated, &[b"a"]).unwrap();
+    for _ in 0..100 {
+        assert!(produce(&mut server) < unpaused + 100, "it goes on beyond the windows under way");
+    }
+    server.engine.reply(repeated, &[b"end"]).unwrap();
+    server.engine.reply(later, &[b"end"]).unwrap();
+    turn_until(&mut server, |_| reader.is_finished());
+    let later_lines = [&PIECE[..], b"\n"].concat().repeat(sent);
+    assert!(reader.join().unwrap() == [b"a\nend\n", &later_lines[..], b"end\n"].concat());
+}
+
+#[test]
 fn request_prints_a_piece_before_its_stream_ends() {
     in_real_time("the peer is another process");
     let (mut server, at) = wakeful_testkit::Node::server("server");
