@@ -6,6 +6,7 @@ use wakeful::{
     Event, Host, Inbox, LostReason, Outbox, OwnedEvent, Publisher, SendError, Subscriber, Transport,
     Unanswered,
 };
+use wakeful_testkit::mesh::{listening, mesh, weight};
 use wakeful_testkit::{Node, any, channel, ms, pair, s, transport, until};
 
 use crate::child::{self, alone};
@@ -80,6 +81,25 @@ fn a_reply_that_cannot_be_copied_ends_its_request() {
         server.engine.reply(token, &[large]).unwrap();
         let events = receive_without_memory(&mut client, &mut server);
         assert_eq!(events, [OwnedEvent::Unanswered { request, why: Unanswered::RouteLost }]);
+    });
+}
+
+#[test]
+fn a_piece_that_a_node_cannot_copy_from_itself_ends_its_stream() {
+    scene(|large| {
+        let (mut node, _) = Node::join(listening("node").serve(channel(), weight(1)));
+        let request = node.engine.request_stream((&mesh(), &channel()), &[b"?"], s(60)).unwrap();
+        let token = wakeful_testkit::steps::next_token(&mut [&mut node]);
+        node.engine.send_piece(&token, &[large]).unwrap();
+        node.engine.reply(token, &[b"end"]).unwrap();
+        let mut inbox = Inbox::default();
+        let mut host =
+            |event: Event<'_>, outbox: &mut Outbox<'_>| short_of_memory(|| inbox.on_event(event, outbox));
+        for _ in 0..10 {
+            let _ = node.engine.turn_at(node.now, &mut host);
+        }
+        let ends = Vec::from_iter(inbox.drain());
+        assert_eq!(ends, [OwnedEvent::Unanswered { request, why: Unanswered::Cancelled }]);
     });
 }
 

@@ -63,6 +63,26 @@ def test_a_stream_that_is_cut_short_raises_behind_its_pieces(make: Make) -> None
             next(pieces)
 
 
+def test_threads_that_read_one_stream_share_its_pieces_and_each_learns_its_end(make: Make) -> None:
+    server, client = pair(make)
+
+    def produce(event: w.Event) -> None:
+        if isinstance(event, w.Request):
+            assert all(server.send_piece(event, piece) for piece in PIECES[:5])
+            event.decline("Unavailable")
+
+    def read(pieces: w.Pieces) -> list[bytes]:
+        taken: list[bytes] = []
+        with pytest.raises(w.DeclinedError):
+            taken.extend(piece.data for piece in pieces)
+        return taken
+
+    with ThreadPoolExecutor(4) as pool, running(server, produce):
+        for _ in range(200):
+            shares = pool.map(read, [client.request_stream("orders", b"?", timeout=PATIENCE)] * 4, timeout=PATIENCE)
+            assert sorted(piece for share in shares for piece in share) == PIECES[:5]
+
+
 def test_a_caller_that_takes_no_pieces_is_declined_and_does_not_get_a_part_of_the_answer(make: Make) -> None:
     server, client = pair(make)
 

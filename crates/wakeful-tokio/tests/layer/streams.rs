@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
-use wakeful::{DeclineReason, SendError, Unanswered};
+use wakeful::{DeclineReason, OwnedEvent, SendError, Unanswered};
 use wakeful_tokio::{Request, RequestError};
 
 use crate::support::*;
@@ -77,6 +77,21 @@ fn a_stream_that_is_cut_short_fails_behind_its_pieces() {
         let brief = client.request_stream(&work, &[b"?"], Duration::from_secs(1)).await.unwrap();
         let _unanswered = requests.recv().await.unwrap();
         assert_eq!(brief.finish().await.err(), Some(RequestError::Unanswered(Unanswered::TimedOut)));
+    });
+}
+
+#[test]
+fn a_stream_without_a_reader_is_cancelled_at_its_first_piece() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut requests = server.requests(&work);
+        ready(&client).await;
+        client.with(|engine| engine.request_stream(&work, &[b"?"], LONG)).unwrap();
+        let Request { responder, .. } = requests.recv().await.unwrap();
+        responder.send_piece(&[b"first"]).await.unwrap();
+        responder.given_up().await;
+        let end = |event| if let OwnedEvent::Unanswered { why, .. } = event { Some(why) } else { None };
+        assert_eq!(event(&client, end).await, Unanswered::Cancelled);
     });
 }
 
