@@ -33,7 +33,6 @@ use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::Position;
-use crate::requests::streams::Consumer;
 use crate::requests::{ReplyToken, RequestId};
 use crate::rng::fnv1a;
 use crate::state::Core;
@@ -147,14 +146,7 @@ pub(crate) fn send_stream_request(
     called_at: Option<RealTime>,
 ) -> Result<RequestId, SendError> {
     let request = request::<true>(core, to, parts, timeout, called_at)?;
-    let picked = core
-        .requests
-        .position_of(request)
-        .and_then(|(owner, _)| core.table.get(ConnectionIx::of_number(owner)));
-    let own_ceiling = picked.and_then(|it| core.topologies.get(it.topology).policy.window_bytes_max);
-    // A host that has raised the connection's window for a long link needs longer streams, too.
-    let window = own_ceiling.or(core.config.window_bytes_max).map_or(0, |ceiling| ceiling / 4);
-    core.requests.stream(request, Consumer::new(window.into()));
+    core.requests.stream(request);
     Ok(request)
 }
 
@@ -310,6 +302,16 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     if let Some(connection) = core.table.get_mut(index) {
         // A close or a drain may have waited for this request.
         core.ends.touch(connection);
+    }
+    true
+}
+
+/// Closes an incoming request, and declines it as [`decline`] does. Returns whether it was open.
+pub(crate) fn decline_open(core: &mut Core, token: &ReplyToken, reason: DeclineReason) -> bool {
+    let Some((owner, correlation)) = core.replies.peek(token) else { return false };
+    forget(core, token);
+    if let Some(correlation) = Correlation::new(correlation) {
+        decline(core, ConnectionIx::of_number(owner), correlation, reason);
     }
     true
 }
@@ -596,6 +598,6 @@ fn send_payload(
 
 /// Returns the lane that carries replies to the peer of an application lane.
 #[inline]
-fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
+pub(super) fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
     table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }

@@ -80,18 +80,6 @@ pub(crate) fn send_piece(core: &mut Core, token: &ReplyToken, parts: &[&[u8]]) -
     Ok(())
 }
 
-/// Declines a request whose caller takes no pieces.
-pub(crate) fn refuse_plain(core: &mut Core, token: &ReplyToken) {
-    let open = core
-        .replies
-        .peek(token)
-        .and_then(|(owner, correlation)| Some((owner, Correlation::new(correlation)?)));
-    if let Some((owner, correlation)) = open {
-        calls::forget(core, token);
-        calls::decline(core, ConnectionIx::of_number(owner), correlation, DeclineReason::InvalidOperation);
-    }
-}
-
 /// Handles the body of a `more` record. An entry for a request that has ended means nothing.
 pub(super) fn more(core: &mut Core, index: ConnectionIx, body: &[u8]) {
     let Some(connection) = core.table.get(index) else { return };
@@ -119,8 +107,8 @@ pub(crate) fn room(core: &mut Core, request: RequestId) -> u64 {
 pub(crate) fn count(core: &mut Core, request: RequestId, cost: u64) {
     let Some(consumer) = core.requests.consumer(request) else { return };
     consumer.count(cost);
-    if let Some(limit) = consumer.next_limit() {
-        raise(core, request, limit);
+    if consumer.is_renewal_due() {
+        renew(core, request);
     }
 }
 
@@ -161,9 +149,11 @@ pub(crate) fn set_pressure(core: &mut Core, request: RequestId, pressure: Pressu
 
 /// Sends a new limit. A piece has come, so the request has left, and no earlier one can still be withdrawn.
 #[cold]
-fn raise(core: &mut Core, request: RequestId, limit: u64) {
+fn renew(core: &mut Core, request: RequestId) {
     let Some((owner, position)) = core.requests.position_of(request) else { return };
     let index = ConnectionIx::of_number(owner);
+    let window = core.table.get(calls::reply_lane(&core.table, index)).map_or(0, |lane| lane.window.size());
+    let Some(limit) = core.requests.consumer(request).map(|it| it.renew(window)) else { return };
     let Some(connection) = core.table.get_mut(index).filter(|it| !it.has_ended()) else { return };
     let entry = More { record: position.number - connection.ledger.withdrawn.before(position.serial), limit }
         .to_bytes();

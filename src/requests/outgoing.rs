@@ -126,10 +126,10 @@ impl Requests {
     }
 
     /// Lets a request that has just begun take pieces.
-    pub(crate) fn stream(&mut self, RequestId { key, .. }: RequestId, consumer: Consumer) {
+    pub(crate) fn stream(&mut self, RequestId { key, .. }: RequestId) {
         let at = key.index() as usize;
         self.consumers.resize(self.consumers.len().max(at + 1), None);
-        self.consumers[at] = Some((key, consumer));
+        self.consumers[at] = Some((key, Consumer::NEW));
     }
 
     /// Returns the flow control of a pending request that takes pieces.

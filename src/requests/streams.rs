@@ -3,6 +3,9 @@
 //!
 //! A piece may leave while the total is below the limit, however large it is. So no piece can wait for ever, and at most a window and one
 //! piece are under way. The connection's own credit returns at once, so a stream that is not read holds up no other call.
+//!
+//! The window is half of what the stream has brought, at least [`FIRST_LIMIT`], and at most the window of its connection, which follows
+//! the link. So a long stream gets the rate of its connection, and one that nobody reads takes little memory.
 
 use crate::wire::streams::FIRST_LIMIT;
 
@@ -54,14 +57,14 @@ impl Producer {
 pub(crate) struct Consumer {
     received: u64,
     limit: u64,
+    /// The window of the last limit.
     window: u64,
     pub(crate) is_paused: bool,
 }
 
 impl Consumer {
-    pub(crate) fn new(window: u64) -> Self {
-        Self { received: 0, limit: FIRST_LIMIT, window: window.max(FIRST_LIMIT), is_paused: false }
-    }
+    pub(crate) const NEW: Self =
+        Self { received: 0, limit: FIRST_LIMIT, window: FIRST_LIMIT, is_paused: false };
 
     pub(crate) fn has_begun(&self) -> bool {
         self.received > 0
@@ -78,13 +81,17 @@ impl Consumer {
         self.received += cost;
     }
 
-    /// Returns a new limit for the producer, once half of the window is used. Before the first piece, the server may not know the stream yet.
+    /// Returns whether the producer needs a new limit, because half of the window is used.
     #[inline]
-    pub(crate) fn next_limit(&mut self) -> Option<u64> {
-        (!self.is_paused && self.has_begun() && self.room() <= self.window / 2).then(|| {
-            self.limit = self.received + self.window;
-            self.limit
-        })
+    pub(crate) fn is_renewal_due(&self) -> bool {
+        !self.is_paused && self.room() <= self.window / 2
+    }
+
+    /// Returns the next limit.
+    pub(crate) fn renew(&mut self, connection_window: u64) -> u64 {
+        self.window = (self.received / 2).min(connection_window).max(FIRST_LIMIT);
+        self.limit = self.limit.max(self.received + self.window);
+        self.limit
     }
 }
 
@@ -98,13 +105,15 @@ mod tests {
     #[test]
     fn a_stream_keeps_to_its_window_and_stalls_only_in_a_pause() {
         with_seeds(50, |dice, _| {
-            let window = dice.pick(&[FIRST_LIMIT, 4 * FIRST_LIMIT]);
-            let (mut producer, mut consumer) = (Producer::NEW, Consumer::new(window));
+            let window = dice.pick(&[FIRST_LIMIT, 16 * FIRST_LIMIT]);
+            let (mut producer, mut consumer) = (Producer::NEW, Consumer::NEW);
             let (mut pieces, mut limits) = (VecDeque::new(), VecDeque::new());
             for _ in 0..2_000 {
                 match dice.pick(&[0, 0, 0, 1, 1, 2, 3]) {
                     0 if producer.has_room() => {
-                        assert!(pieces.iter().sum::<u64>() < window);
+                        assert!(
+                            pieces.iter().sum::<u64>() < window.min(FIRST_LIMIT.max(consumer.received / 2))
+                        );
                         pieces.push_back(50 + dice.size(&[64, 64 << 10, 2 << 20]) as u64);
                         producer.count(pieces[pieces.len() - 1]);
                     }
@@ -123,7 +132,9 @@ mod tests {
                     3 => consumer.is_paused ^= true,
                     _ => {}
                 }
-                limits.extend(consumer.next_limit());
+                if consumer.is_renewal_due() {
+                    limits.push_back(consumer.renew(dice.pick(&[window / 16, window])));
+                }
             }
         });
     }

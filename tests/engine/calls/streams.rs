@@ -248,11 +248,13 @@ fn a_thousand_unread_streams_stay_bounded_and_let_requests_and_probes_pass() {
 
 #[test]
 fn streams_that_share_a_full_queue_take_turns() {
-    let kind = Kind::ClientServer;
-    let (mut caller, mut server) = kind.pair(Policy::HandleAll);
+    // No stream can use up its window in one turn of this queue.
+    let (kind, cramped) = (Kind::ClientServer, transport::builder(seeded()).queue_frames_max(4));
+    let (mut caller, mut server) =
+        kind.pair_of(Node::new(), Node::of(cramped.build().unwrap()), Policy::HandleAll);
     (0..100).for_each(|_| _ = kind.stream(&mut caller, s(600)).unwrap());
     let all = await_tokens(&mut [&mut server, &mut caller], 100);
-    let (piece, mut sent, mut woken) = (vec![0; 64 << 10], [0; 100], Vec::from_iter(0..100));
+    let (piece, mut sent, mut woken) = (vec![0; 8_000], [0; 100], Vec::from_iter(0..100));
     while sent.iter().sum::<u32>() < 2_000 {
         for at in woken.drain(..) {
             while server.engine.send_piece(&all[at], &[&piece]).is_ok() {
@@ -270,10 +272,38 @@ fn streams_that_share_a_full_queue_take_turns() {
 }
 
 #[test]
-fn a_stream_with_a_large_window_flows_although_it_was_resumed_before_its_server_had_it() {
-    let (kind, wide) = (Kind::ClientServer, transport::builder(seeded()).window_bytes_max(4 << 20));
-    let (mut caller, mut server) =
-        kind.pair_of(Node::of(wide.build().unwrap()), Node::new(), Policy::HandleAll);
+fn large_pieces_that_fill_their_half_of_a_queue_keep_no_small_one_out() {
+    let mut quiet = Stream::new(Kind::ClientServer);
+    (0..30).for_each(|_| _ = Kind::ClientServer.stream(&mut quiet.caller, s(60)).unwrap());
+    let busy = await_tokens(&mut [&mut quiet.server, &mut quiet.caller], 30);
+    let mut fill = |token| {
+        (0..100).take_while(|_| quiet.server.engine.send_piece(token, &[&[0; 8_000]]).is_ok()).count()
+    };
+    assert_eq!(Vec::from_iter(busy.iter().map(&mut fill)).last(), Some(&0), "the queue has room");
+    (0..1_000).for_each(|_| quiet.send(10).unwrap());
+    quiet.finish();
+}
+
+#[test]
+fn the_window_of_a_stream_that_is_read_grows_to_that_of_its_connection() {
+    for kind in KINDS {
+        let wide =
+            Node::of(transport::builder(seeded()).window_bytes_max(8 * WINDOW as u32).build().unwrap());
+        let mut stream = Stream::between(kind, kind.pair_of(wide, Node::new(), Policy::HandleAll), s(60));
+        stream.send_all(200, 64 << 10);
+        stream.settle();
+        let read = stream.sent;
+        stream.block();
+        let under_way = (stream.sent - read) as usize * 1_000;
+        assert!((3 * WINDOW..=8 * WINDOW).contains(&under_way), "{under_way}");
+        stream.finish();
+    }
+}
+
+#[test]
+fn a_stream_flows_although_it_was_resumed_before_its_server_had_it() {
+    let kind = Kind::ClientServer;
+    let (mut caller, mut server) = kind.pair(Policy::HandleAll);
     server.engine.set_pressure(Pressure::Paused);
     let request = kind.stream(&mut caller, s(60)).unwrap();
     assert!(caller.engine.set_stream_pressure(request, Pressure::Running));

@@ -763,8 +763,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "stream-no-pause",
         file: "requests/streams.rs",
-        text: "(!self.is_paused &&",
-        by: "((PLANTED || !self.is_paused) &&",
+        text: "!self.is_paused && self.room()",
+        by: "(PLANTED || !self.is_paused) && self.room()",
     },
     // The end of a pause sends no limit.
     Plant {
