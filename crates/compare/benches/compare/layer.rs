@@ -17,7 +17,7 @@ pub enum WakefulTokio {
 }
 
 impl WakefulTokio {
-    fn run(self, job: Job, work: impl AsyncFnOnce(Handle)) {
+    pub fn run(self, job: Job, work: impl AsyncFnOnce(Handle)) {
         let is_deferred = self == Self::Deferred
             || job.is_deferred
             || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });

@@ -32,7 +32,7 @@ use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
 
 use crate::layer::WakefulTokio;
-use crate::pieces::Pieces;
+use crate::pieces::{Pieces, TokioPieces};
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct]);
 const DIRECT_BEST: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectBulk]);
@@ -124,6 +124,8 @@ const CONTESTS: [Contest; 6] = [
             Column("direct", "messages, direct", &[&Wakeful::Direct]),
             Column("pieces-libzmq", "pieces, libzmq", &[&Pieces(Transport::Libzmq)]),
             Column("wakeful", "messages, libzmq", &[&Wakeful::Libzmq]),
+            Column("pieces-tokio", "pieces, tokio", &[&TokioPieces]),
+            Column("tokio", "messages, tokio", &[&WakefulTokio::AsTheJobSays]),
             OMQ,
         ],
         versus: &["direct", "omq"],
