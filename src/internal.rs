@@ -112,7 +112,11 @@ pub fn is_given_up(engine: &Engine, token: &ReplyToken) -> bool {
 
 /// Declines a request that takes no pieces, although its handler has only those. The token is dead afterwards.
 pub fn refuse_plain_caller(outbox: &mut Outbox<'_>, token: &ReplyToken) {
-    crate::protocol::calls::decline_open(&mut outbox.core, token, crate::DeclineReason::InvalidOperation);
+    crate::protocol::calls::decline_open(
+        &mut outbox.core,
+        token,
+        crate::wire::DeclineReason::InvalidOperation,
+    );
 }
 
 /// Returns whether `check_request` could come to decline a request only because time passes.
