@@ -9,7 +9,9 @@ use wakeful::{
     SendError, SessionDialler, SessionEvent, SessionListener, Subscriber, Transport, host_fn,
 };
 use wakeful_testkit::stream::{ALL, End, TCP, ready, run};
-use wakeful_testkit::{Node, Watchdog, any, any_path, channel, clock, ms, s, seeded, transport, until};
+use wakeful_testkit::{
+    Node, Watchdog, any, any_path, channel, clock, ms, s, seeded, settle, transport, until,
+};
 
 /// Takes the engine out of an end, whose own drop would not wait.
 fn engine_of(end: &mut End) -> Engine {
@@ -225,6 +227,7 @@ fn stuck() -> (Engine, Node) {
     // Only the buffers of a path stay full while nobody reads. The thread of libzmq would fill a long queue.
     let (mut source, sink) = feed(Publisher::new(channel(), any_path()), false);
     publish(&mut source, 1_900, 30_000);
+    settle(&mut [&mut source]);
     (source.into_engine(), sink)
 }
 
