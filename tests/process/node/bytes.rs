@@ -145,7 +145,7 @@ fn request_prints_the_pieces_of_each_line_in_order_and_repeats_no_stream_that_ha
 }
 
 #[test]
-fn request_pauses_a_later_stream_only_once_the_answer_to_a_repeated_line_has_begun() {
+fn request_pauses_no_stream_whose_worker_a_repeated_line_may_need() {
     const PIECE: [u8; 9_999] = [b'b'; _];
     in_real_time("the peer is another process");
     let (mut server, at) = wakeful_testkit::Node::server("server");
@@ -174,11 +174,8 @@ fn request_pauses_a_later_stream_only_once_the_answer_to_a_repeated_line_has_beg
         sent
     };
     while produce(&mut server) < 2_000 {}
-    let unpaused = produce(&mut server);
     server.engine.send_piece(&repeated, &[b"a"]).unwrap();
-    for _ in 0..100 {
-        assert!(produce(&mut server) < unpaused + 100, "it goes on beyond the windows under way");
-    }
+    while produce(&mut server) < 3_000 {}
     server.engine.reply(repeated, &[b"end"]).unwrap();
     server.engine.reply(later, &[b"end"]).unwrap();
     turn_until(&mut server, |_| reader.is_finished());

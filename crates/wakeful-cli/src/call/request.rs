@@ -116,14 +116,14 @@ impl Open<'_> {
         let at = number - self.first;
         let (_, out) = self.order[at].pieces.get_or_insert((request, Vec::new()));
         self.form.append(out, parts, true);
-        if out.len() >= UNPRINTED_MAX && !self.has_waiting_repeat_before(at) {
+        // A repeated line may wait for the very worker that sends this stream.
+        if out.len() >= UNPRINTED_MAX && !self.has_repeat_before(at) {
             self.pressures.push((request, Pressure::Paused));
         }
     }
 
-    /// Until its answer begins, a repeated line may wait for the very worker that sends a later stream.
-    fn has_waiting_repeat_before(&self, at: usize) -> bool {
-        self.order.range(..at).any(|it| it.was_repeated && it.pieces.is_none() && it.end.is_none())
+    fn has_repeat_before(&self, at: usize) -> bool {
+        self.order.range(..at).any(|it| it.was_repeated)
             || self.declined.range(..self.first + at).next().is_some()
     }
 
