@@ -61,7 +61,7 @@ pub(crate) fn send_piece(core: &mut Core, token: &ReplyToken, parts: &[&[u8]]) -
         return Err(SendError::WouldBlock);
     }
     // Like the messages of a server, pieces leave half of the queue to replies.
-    if !connection.queue.is_half_empty_for(batch::batched_bytes(bytes, parts.len())) {
+    if !connection.queue.takes_piece(batch::batched_bytes(bytes, parts.len())) {
         if producer.awaits.replace(Room::Queue) != Some(Room::Queue) {
             connection.calls.refused_streams.push((producer.served_at, name));
         }

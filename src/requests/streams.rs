@@ -4,8 +4,8 @@
 //! A piece may leave while the total is below the limit, however large it is. So no piece can wait for ever, and at most a window and one
 //! piece are under way. The connection's own credit returns at once, so a stream that is not read holds up no other call.
 //!
-//! The window is half of what the stream has brought, at least [`FIRST_LIMIT`], and at most the window of its connection, which follows
-//! the link. So a long stream gets the rate of its connection, and one that nobody reads takes little memory.
+//! The window is half of what the stream has brought, up to the window of its connection, which follows the link. It is never below
+//! [`FIRST_LIMIT`]. So a long stream gets the rate of its connection, and one that nobody reads takes little memory.
 
 use crate::wire::streams::FIRST_LIMIT;
 
@@ -81,10 +81,11 @@ impl Consumer {
         self.received += cost;
     }
 
-    /// Returns whether the producer needs a new limit, because half of the window is used.
+    /// Returns whether the producer needs a new limit, because an eighth of the window is used. What is used and not renewed leaves a long
+    /// link idle, but each renewal costs a record.
     #[inline]
     pub(crate) fn is_renewal_due(&self) -> bool {
-        !self.is_paused && self.room() <= self.window / 2
+        !self.is_paused && self.room() <= self.window - self.window / 8
     }
 
     /// Returns the next limit.

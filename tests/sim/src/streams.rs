@@ -59,6 +59,11 @@ struct Count {
 }
 
 impl Count {
+    /// Returns the largest window of a stream that has brought this much. A piece costs 72 besides its body.
+    fn window(self) -> u64 {
+        WINDOW.max(self.bytes / 2 + 36 * self.pieces)
+    }
+
     fn add(&mut self, bytes: usize) {
         self.pieces += 1;
         self.bytes += bytes as u64;

@@ -10,7 +10,7 @@ use wakeful::{
 };
 
 use super::worker::Worker;
-use super::{CALM_AT, Job, LONG, Ledger, Plan, WINDOW, label};
+use super::{CALM_AT, Count, Job, LONG, Ledger, Plan, label};
 use crate::names::{channel, mesh};
 use crate::node::{MILLI, SECOND};
 use crate::run::draws::{below, between, one_in};
@@ -18,8 +18,8 @@ use crate::sessions::scene::roles::Role;
 
 struct Pending {
     number: usize,
-    /// The bytes that had come when its pause began, and the end of that pause.
-    pause: Option<(u64, u64)>,
+    /// What had come when its pause began, and the end of that pause.
+    pause: Option<(Count, u64)>,
 }
 
 pub struct Caller<'a> {
@@ -90,7 +90,7 @@ impl<'a> Caller<'a> {
         } else if pending.pause.is_none() && engine.set_stream_pressure(request, Pressure::Paused) {
             // Some pauses outlast the time for a verdict.
             let time = between(MILLI, if one_in(20) { 20 * SECOND } else { SECOND });
-            pending.pause = Some((self.ledger.borrow()[pending.number].received.bytes, now + time));
+            pending.pause = Some((self.ledger.borrow()[pending.number].received, now + time));
         }
     }
 
@@ -99,8 +99,10 @@ impl<'a> Caller<'a> {
         let job = &mut self.ledger.borrow_mut()[number];
         assert!(!job.has_ended, "a piece of request {number} follows its cancellation");
         assert_eq!(parts.get(0), Some(&label(number, job.received.pieces)[..]), "a piece is out of order");
-        let in_pause = pause.map_or(0, |(before, _)| job.received.bytes - before);
-        assert!(in_pause < WINDOW, "stream {number} has brought {in_pause} bytes in its pause");
+        if let Some((before, _)) = pause {
+            let in_pause = job.received.bytes - before.bytes;
+            assert!(in_pause < before.window(), "stream {number} has brought {in_pause} bytes in its pause");
+        }
         job.received.add(parts.get(1).unwrap().len());
     }
 

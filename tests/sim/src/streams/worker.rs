@@ -8,7 +8,7 @@ use wakeful::{
     ConnectionId, DeclineReason, Engine, Event, Host, Outbox, ReplyId, ReplyToken, SendError, Unclaimed,
 };
 
-use super::{CALM_AT, LONG, Ledger, Plan, WINDOW, label};
+use super::{CALM_AT, LONG, Ledger, Plan, label};
 use crate::names::number_in;
 use crate::node::{MILLI, SECOND};
 use crate::run::draws::{below, between, one_in};
@@ -103,7 +103,11 @@ impl<'a> Worker<'a> {
             match engine.send_piece(&held.token, &[&label(held.number, job.sent.pieces), &body]) {
                 Ok(()) => {
                     let unread = job.sent.bytes - job.received.bytes;
-                    assert!(unread < WINDOW, "stream {} sends with {unread} bytes unread", held.number);
+                    assert!(
+                        unread < job.received.window(),
+                        "stream {} sends with {unread} bytes unread",
+                        held.number
+                    );
                     job.sent.add(body.len());
                     held.pieces -= 1;
                 }
