@@ -5,6 +5,7 @@ import gc
 import logging
 import os
 import threading
+import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 
@@ -37,9 +38,11 @@ def test_dropped_async_engines_close_while_their_loop_lives(on_thread: bool) -> 
         if on_thread:
             await asyncio.to_thread(engines.clear)
         engines.clear()
-        await asyncio.to_thread(
-            eventually, lambda: not any(each() for each in watched) and len(os.listdir("/dev/fd")) <= before
-        )
+        # Without the GIL, an object that another thread has dropped is freed only when its own thread runs.
+        end = time.monotonic() + PATIENCE
+        while any(each() for each in watched) or len(os.listdir("/dev/fd")) > before:
+            assert time.monotonic() < end
+            await asyncio.sleep(0.005)
 
     asyncio.run(scene())
 
