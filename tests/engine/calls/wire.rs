@@ -173,14 +173,14 @@ fn a_caller_raises_the_limit_of_a_stream_and_loses_a_server_that_exceeds_it() {
             raw.sync(node);
         }
     };
-    send(&mut raw, &mut node, 8);
-    assert_eq!(raw.wait(&mut node, MORE).frames, [more(1, (128 + 256) << 10)]);
+    send(&mut raw, &mut node, 2);
+    assert_eq!(raw.wait(&mut node, MORE).frames, [more(1, (32 + 256) << 10)]);
     node.engine.set_stream_pressure(request, Pressure::Paused);
     send(&mut raw, &mut node, 16);
     raw.send(&piece(correlation), &[b"!"]);
     until_lost(&mut [&mut node]);
     let events = node.events();
-    assert_eq!(count(&events, |event| matches!(event, OwnedEvent::Piece { .. })), 24);
+    assert_eq!(count(&events, |event| matches!(event, OwnedEvent::Piece { .. })), 18);
     assert_eq!(kinds(&events).last(), Some(&"protocol"));
 }
 
