@@ -79,9 +79,9 @@ enum LingerState {
 
 /// Ends an open session. Returns whether it was open.
 pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'static, str>) -> bool {
-    // A peer that does not read would never see a notice.
+    // A peer that does not read would never see a notice. Its backlog may all lie in the kernel after the last flush.
     let teardown =
-        if end == SessionEnd::NotReading { Teardown::Abort(Reset::IfBacklogged) } else { Teardown::Graceful };
+        if end == SessionEnd::NotReading { Teardown::Abort(Reset::Always) } else { Teardown::Graceful };
     close_as(core, key, end, text, teardown)
 }
 
