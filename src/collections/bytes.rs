@@ -1,25 +1,14 @@
 //! A comparison for the short byte strings that fast paths check for each record: heads and topics.
 
-/// The longest string that [`are_short_and_equal`] compares.
-pub(crate) const SHORT_BYTES_MAX: usize = 48;
-
-/// Returns `one == other`.
+/// Returns `one == other`. Two or three overlapping loads cover 4 to 48 bytes, which costs less than a call of `memcmp`.
 #[inline(always)]
 pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
-    // A mismatch must be as cheap as a match, because the filters and the open envelope of a publisher meet many.
-    if (4..=SHORT_BYTES_MAX).contains(&one.len()) { are_short_and_equal(one, other) } else { one == other }
-}
-
-/// Returns whether two strings are equal, and have 4 to 48 bytes. Two or three overlapping loads cover such a string, which costs
-/// less than a call of `memcmp`.
-#[inline(always)]
-pub(crate) fn are_short_and_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             8..=16 => ends::<8>(one) == ends(other),
-            17..=SHORT_BYTES_MAX => ends::<16>(one) == ends(other) && middle(one) == middle(other),
+            17..=48 => ends::<16>(one) == ends(other) && middle(one) == middle(other),
             4..8 => ends::<4>(one) == ends(other),
-            _ => false,
+            _ => one == other,
         }
 }
 
@@ -35,14 +24,13 @@ fn middle(bytes: &[u8]) -> Option<&[u8; 16]> {
 
 #[cfg(test)]
 mod tests {
-    use super::{are_equal, are_short_and_equal};
+    use super::are_equal;
 
     #[test]
     fn each_byte_and_the_length_count() {
         for length in 0..70 {
             let one = vec![7; length];
             assert!(are_equal(&one, &one.clone()) && !are_equal(&one, &vec![7; length + 1]));
-            assert_eq!(are_short_and_equal(&one, &one.clone()), (4..=48).contains(&length));
             for at in 0..length {
                 let mut other = one.clone();
                 other[at] = 8;

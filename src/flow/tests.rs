@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::clock::{ClockTime, Watch};
 use crate::collections::pool::Pool;
+use crate::io::Walk;
 use crate::model::with_seeds;
 use crate::task::PendingSet;
 use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAGMENT_HEAD, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
@@ -40,9 +41,12 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
     if !batch::is_batch(head) {
         return vec![(head.to_vec(), parts.iter().map(|part| part.to_vec()).collect())];
     }
-    batch::open(head, 256 << 10).unwrap();
-    let records = std::iter::successors(batch::cut(head, batch::FIRST_AT), |last| batch::cut(head, last.end));
-    records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
+    let mut walk = Walk::of_batch(head, 256 << 10).unwrap();
+    let mut frame = Frame::new();
+    while frame.is_empty() || walk.go_on() {
+        frame.push((walk.record().head.to_vec(), walk.record().parts.iter().map(<[u8]>::to_vec).collect()));
+    }
+    frame
 }
 
 fn window(ceiling: u32) -> Window {
@@ -121,6 +125,25 @@ impl Link {
             self.queue.push(self.accepted, head, &slices, batched, &mut self.pool);
         }
         self.expected.push_back((head.to_vec(), parts));
+    }
+
+    /// Sends a message, and repeats it as a short record while the queue's headroom lasts.
+    fn burst(&mut self, parts: &Parts, repeats: usize) {
+        let before = self.accepted;
+        self.send(parts.clone());
+        let Some(mut headroom) =
+            self.queue.headroom(FillLimit::Whole, usize::MAX).filter(|_| self.accepted > before)
+        else {
+            return;
+        };
+        let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
+        let batched =
+            batch::batched_bytes(HEAD.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
+        for _ in (0..repeats).take_while(|_| headroom.take(batched)) {
+            batch::put_headless(self.queue.join_short(batched, HEAD.len()).unwrap(), &slices);
+            self.accepted += 1;
+            self.expected.push_back((HEAD.to_vec(), parts.clone()));
+        }
     }
 
     /// Withdraws one of the expected records, if it is a request that has not begun to leave. Its correlation is its serial.
@@ -284,7 +307,11 @@ fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
                     let sizes = &SIZES[..dice.pick(&[4, 12])];
                     let parts = dice.parts(sizes).into_iter().take(40).map(<[u8]>::to_vec).collect();
                     let request = [&[0x5A, 0x4D, 1, 17, 0][..], &(link.accepted + 1).to_be_bytes()].concat();
-                    link.call(if kind < 2 { &HEAD } else { &request }, parts);
+                    if kind == 0 {
+                        link.burst(&parts, dice.pick(&[1, 5, 200]));
+                    } else {
+                        link.call(if kind == 1 { &HEAD } else { &request }, parts);
+                    }
                 }
                 4 => link.queue.controls.insert(dice.pick(&[Control::Ack, Control::Probe, Control::Grant])),
                 5 => link.slots += dice.below(8),

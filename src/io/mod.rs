@@ -52,13 +52,14 @@ mod stream;
 mod system;
 pub(crate) mod tcp;
 mod transport;
+mod walk;
 
 pub(crate) use self::acceptor::{DESCRIPTORS_RESERVED, Owner, REST, TlsStep};
 pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
 pub(crate) use self::direct::Record;
 pub use self::error::IoError;
 pub(crate) use self::error::{SendRefused, Unpublished};
-pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
+pub(crate) use self::inbound::{Inbound, Reading, Received};
 #[cfg(unix)]
 pub use self::ipc::Binding;
 pub(crate) use self::libzmq::{generate_keys, has_curve};
@@ -73,5 +74,6 @@ pub(crate) use self::socket::{
     Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, Status, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;
+pub(crate) use self::walk::{Rest, Taken, Walk};
 pub use backlog::Backlog;
 pub use system::forks;

@@ -2,7 +2,6 @@
 
 use super::inbound::Inbound;
 use crate::collections::pool::Pool;
-use crate::wire::batch;
 
 /// This many spares stay while they are unused, each with the messages of libzmq that it had. Further ones are empty.
 const IDLE_SPARES: usize = 256;
@@ -41,7 +40,7 @@ impl Records {
     /// Moves the first records that are left of the frame just read to a buffer for copies. That may have room for further ones.
     pub(crate) fn copy(&mut self, pool: &mut Pool) -> Inbound {
         let (mut copy, first) = (self.take_spare(), *self.inbound.walk().record());
-        copy.begin_copies(batch::batched_bytes(first.bytes, first.parts.len()), pool);
+        copy.begin_copies(first.batched_bytes(), pool);
         copy.append(&mut self.inbound, pool);
         copy
     }

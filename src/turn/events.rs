@@ -13,7 +13,7 @@
 
 use crate::fanout::PublisherInfo;
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
-use crate::io::Parts;
+use crate::io::{Parts, Taken};
 use crate::protocol::session::{closing, output, scan};
 use crate::protocol::{flushing, watching};
 use crate::rotation::AccountKey;
@@ -21,7 +21,7 @@ use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
 use crate::state::ids::ConnectionIx;
 
-use super::batch::{Delivered, Run};
+use super::batch::Run;
 use super::panics;
 
 /// The queue length from which a peer waits for the events that its records cause. Time-outs alone keep up to twice
@@ -36,7 +36,7 @@ pub(crate) trait AnyHost {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>);
 
     /// Delivers a run of messages with a single dynamic call. It catches the handler's panics itself.
-    fn on_messages(&mut self, run: Run<'_, '_>) -> Delivered;
+    fn on_messages(&mut self, run: Run<'_, '_>) -> Taken;
 }
 
 impl<H: Host + ?Sized> AnyHost for &mut H {
@@ -44,7 +44,7 @@ impl<H: Host + ?Sized> AnyHost for &mut H {
         H::on_event(self, event, outbox);
     }
 
-    fn on_messages(&mut self, run: Run<'_, '_>) -> Delivered {
+    fn on_messages(&mut self, run: Run<'_, '_>) -> Taken {
         run.deliver(*self)
     }
 }

@@ -287,7 +287,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
             let rest = walk.rest();
             entry.keep(rest);
             // This fails only if the peer or its hold is gone. The rest of the entry then goes with it.
-            drop(core.rotation.give_back(loan, entry, bytes, load_of(rest)));
+            drop(core.rotation.give_back(loan, entry, bytes, load_of(rest.extent)));
             return;
         }
     }

@@ -1,7 +1,7 @@
 //! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, and what a
 //! record costs.
 
-use super::batch;
+use super::batch::{self, Extent};
 use super::values::Command;
 
 pub(crate) use super::grant::Grant;
@@ -70,8 +70,8 @@ pub(crate) const fn cost(bytes: usize, parts: usize) -> u64 {
     batch::batched_bytes(bytes, parts) as u64 + RECORD_CHARGE
 }
 
-/// Returns what records cost that take `bytes` in a batch.
-pub(crate) const fn cost_of_batched(bytes: u64, records: u32) -> u64 {
+/// Returns what several records cost.
+pub(crate) const fn cost_of(Extent { records, bytes }: Extent) -> u64 {
     bytes + records as u64 * RECORD_CHARGE
 }
 

@@ -53,7 +53,7 @@ pub(crate) use self::{
     body::{AdmissionBody, Announce, Identity, Service},
     bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
-    record::{Allowed, MAGIC, PARTS_MAX},
+    record::{Allowed, MAGIC, PARTS_MAX, Payload},
     values::{Command, Correlation, Lane, Name, Pair, ProbeId, Revision, Sender, TopologyKind},
 };
 #[cfg(test)]

@@ -298,7 +298,7 @@ pub fn parse<'a>(
 fn count_records(topic: &[u8], envelope: &[u8], bytes_max: usize) -> Option<u32> {
     let (mut rest, mut count, mut largest) = (envelope.get(RECORDS_AT..)?, 0, 0);
     while !rest.is_empty() || count == 0 {
-        let (record, next) = batch::cut_single(rest, 0).or_else(|| {
+        let (record, next) = batch::Shape::SINGLE.cut(rest).or_else(|| {
             let record = batch::cut(rest, 0).filter(|record| record.head.is_empty())?;
             Some((record, &rest[record.end..]))
         })?;

@@ -70,6 +70,15 @@ pub enum Record<'a> {
     Reply { correlation: Correlation, outcome: Outcome },
 }
 
+/// The kinds of application records, as far as their counts differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Payload {
+    Message,
+    Request,
+    /// A reply or a piece.
+    Answer,
+}
+
 /// Whether the table in WIRE.md lets this sender send a record on this lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Allowed {
@@ -311,6 +320,16 @@ impl<'a> Record<'a> {
                 }
                 _ => 0,
             }
+    }
+
+    /// Returns the kind of an application record.
+    #[inline]
+    pub(crate) const fn payload(&self) -> Payload {
+        match self {
+            Self::NodeSend | Self::ChannelSend { .. } => Payload::Message,
+            Self::Reply { .. } | Self::Piece { .. } => Payload::Answer,
+            _ => Payload::Request,
+        }
     }
 
     /// Returns whether this is a one-way message.

@@ -19,8 +19,10 @@ const HELLO: &[u8] =
 pub fn seeds() -> Vec<Vec<u8>> {
     let head = |command, body| [&[b'Z', b'M', 1, command, 0], &[1; 32][..body]].concat();
     let batched = emitted(|out| (0..2).for_each(|_| batch::put(out, &head(16, 0), &[b"one", b""])));
+    let short =
+        emitted(|out| [&head(16, 0)[..], b"", b""].iter().for_each(|it| batch::put(out, it, &[b"one"])));
     let heads = (0..32).flat_map(|command| [0, 2, 4, 8, 9, 10, 14, 16, 32].map(|body| head(command, body)));
-    heads.chain([HELLO.into(), batched[batch::FIRST_AT..].into(), batched]).collect()
+    heads.chain([HELLO.into(), batched[batch::FIRST_AT..].into(), batched, short]).collect()
 }
 
 pub fn check(frame: &[u8]) {
@@ -76,16 +78,35 @@ fn admission(read: Admission<'_>) {
     }
 }
 
+/// A batch must measure what its records take in full, and hold the same records if it is cut in the middle.
 fn batched(frame: &[u8]) {
-    let Some((_, left)) = accepted(batch::open(frame, 4096)) else { return };
-    let mut again = batch::BEGINNING.to_vec();
-    for _ in 0..left {
+    let Some((_, all)) = accepted(batch::open(frame, 4096)) else { return };
+    let full = in_full(frame);
+    assert_eq!(batch::open(&full, usize::MAX).unwrap().1, all);
+    assert_eq!(all.bytes as usize, full.len() - batch::FIRST_AT);
+
+    let half = all.bytes as usize / 2;
+    let (first, next) =
+        batch::fitting(frame, batch::Place::of_full(batch::FIRST_AT), half, |_, batched| batched);
+    let mut cut = frame.to_vec();
+    let at = batch::restore_head(&mut cut, next);
+    let rest = in_full(&[&batch::BEGINNING, &cut[at..]].concat());
+    assert_eq!(rest[batch::FIRST_AT..], full[batch::FIRST_AT + first.bytes as usize..]);
+}
+
+/// Checks each record of a valid batch, and returns that batch without short records.
+fn in_full(frame: &[u8]) -> Vec<u8> {
+    let (mut again, mut full, mut head) = (batch::BEGINNING.to_vec(), Vec::new(), &[][..]);
+    while again.len() < frame.len() {
         let one = batch::cut(frame, again.len()).unwrap();
         let parts: Vec<_> = one.each_part().collect();
-        record(one.head, parts.len());
+        head = if one.head.is_empty() { head } else { one.head };
+        record(head, parts.len());
         batch::put(&mut again, one.head, &parts);
+        batch::put(&mut full, head, &parts);
     }
     assert_eq!(again, frame);
+    full
 }
 
 /// Sends the bytes as a preamble and fragments. The assembly must be complete exactly when it holds one record.

@@ -28,15 +28,12 @@ mod sessions;
 mod access;
 
 use super::Engine;
-use crate::error::SendError;
 use crate::host::Outbox;
-use crate::protocol::calls::Picked;
+use crate::protocol::deadlines;
 use crate::protocol::transfer::confirmation;
-use crate::protocol::{calls, deadlines};
 use crate::requests::ReplyToken;
 use crate::requests::deadlines::RequestStatus;
 use crate::state::peer::{Confirmation, ConnectionId};
-use crate::state::topology::routing::Target;
 use crate::wire::numbered::Sequence;
 
 /// # Between turns
@@ -60,33 +57,11 @@ impl Engine {
         Outbox::between_turns(&mut self.core, Some(now))
     }
 
-    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
-    /// check for a fork. Only such a message begins a burst.
-    #[inline(always)]
-    fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if self.core.continue_burst(to, parts) {
-            return Ok(());
-        }
-        match (to, self.core.sending.is_deferred) {
-            (Target::Channel(channel), true) if self.core.join_only_server(channel, parts) => Ok(()),
-            _ => self.send_any_message(to, parts),
-        }
-    }
-
-    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if !self.core.sending.is_deferred {
-            // `Outbox::send_message` would first try to join an open batch, which a single call seldom finds.
-            return self.outbox().send_any_message(to, parts);
-        }
-        match self.core.join_message(to, parts) {
-            Ok(Picked::Joined(_)) => Ok(()),
-            Ok(Picked::NotJoined(index)) => {
-                let mut outbox = self.outbox();
-                calls::send_message_on(&mut outbox.core, index, to, parts)
-                    .inspect_err(|error| outbox.note_refusal(*error))
-            }
-            Err(error) => Err(error).inspect_err(|error| self.outbox().note_refusal(*error)),
-        }
+    /// Returns whether a message may join a batch without an outbox, and so without a system call to check for a fork. It may while a
+    /// turn is due for earlier calls.
+    #[inline]
+    fn may_join(&self) -> bool {
+        self.core.sending.is_deferred
     }
 }
 
@@ -123,14 +98,9 @@ impl Outbox<'_> {
         self
     }
 
-    #[inline(always)]
-    fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        let has_joined = self.core.continue_burst(to, parts)
-            || matches!(to, Target::Channel(channel) if self.core.join_only_server(channel, parts));
-        if has_joined { Ok(()) } else { self.send_any_message(to, parts) }
-    }
-
-    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        self.core.send_message(to, parts).inspect_err(|error| self.note_refusal(*error))
+    #[inline]
+    #[expect(clippy::unused_self, reason = "the calls ask an engine the same")]
+    fn may_join(&self) -> bool {
+        true
     }
 }

@@ -7,6 +7,7 @@ use crate::fanout::PublisherInfo;
 use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
+use crate::protocol::calls::Picked;
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::publishing::WhenFull;
 use crate::protocol::fanout::{publishing, subscribing};
@@ -60,7 +61,24 @@ calls!(
     #[doc(alias = "zmq_send")]
     #[inline]
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
-        self.send_message(to.into(), parts)
+        let to = to.into();
+        if self.core.continue_burst(to, parts) { Ok(()) } else { self.send_message(to, parts) }
+    }
+
+    /// Sends a message that continues no burst.
+    #[inline(never)]
+    fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        let picked = match self.may_join().then(|| self.core.join_message(to, parts)) {
+            Some(Ok(Picked::Joined(_))) => return Ok(()),
+            picked => picked,
+        };
+        let outbox = &mut self.lend();
+        let sent = match picked {
+            Some(Ok(Picked::NotJoined(index))) => calls::send_message_on(&mut outbox.core, index, to, parts),
+            Some(Err(error)) => Err(error),
+            _ => calls::send_message(&mut outbox.core, to, parts).map(drop),
+        };
+        sent.inspect_err(|error| outbox.note_refusal(*error))
     }
 
     /// Sends a message as [`send`](Self::send) does, and returns where it went. Compare the receipt with

@@ -25,7 +25,7 @@ use std::time::Duration;
 use super::{acks, records};
 use crate::clock::ClockTime;
 use crate::flow::Overrun;
-use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId, Walk};
+use crate::io::{Inbound, Reading, Received, Records, SocketId, Walk};
 use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, routes, unidentified};
 use crate::protocol::session;
@@ -37,7 +37,8 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::Topologies;
-use crate::wire::credit::{FRAGMENT_HEAD, Terms, cost_of_batched, is_charged};
+use crate::wire::batch::Extent;
+use crate::wire::credit::{FRAGMENT_HEAD, Terms, cost_of, is_charged};
 use crate::wire::{Command, Record, RejectReason, batch};
 
 /// Handles the records that are not held. A turn passes them to the host, and reading ahead gets only control records.
@@ -216,7 +217,7 @@ pub(crate) fn step_done(core: &mut Core) {
 }
 
 /// Returns how many records and bytes the rest of a batch adds to the held records of its peer.
-pub(crate) fn load_of(rest: Rest) -> Load {
+pub(crate) fn load_of(rest: Extent) -> Load {
     Load { records: rest.records, bytes: rest.bytes }
 }
 
@@ -256,7 +257,7 @@ fn offer(
         None => batch.insert(Walk::of_one(records.inbound.content())),
     };
     let account = connection.account;
-    let left = walk.rest();
+    let left = walk.rest().extent;
     if walk.is_batch() {
         connection.ledger.read += u64::from(left.records);
     } else if costs_credit(connection, walk.record()) {
@@ -268,7 +269,7 @@ fn offer(
     }
     // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its
     // part when it is handled.
-    let cost = cost_of_batched(left.bytes, left.records);
+    let cost = cost_of(left);
     if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost) {
         return drop_overrun(core, index, left, overrun);
     }
@@ -357,7 +358,7 @@ fn count_unbatched(connection: &mut Connection, requests: &Requests, received: &
 
 /// Drops a frame that the window does not take.
 #[cold]
-fn drop_overrun(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
+fn drop_overrun(core: &mut Core, index: ConnectionIx, frame: Extent, overrun: Overrun) {
     let Some(connection) = core.table.get(index) else { return };
     // The frame still counts against the peer's share, because it was read.
     core.rotation.offer_control(connection.account, frame.bytes);

@@ -16,6 +16,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{CallState, Connection, PendingControl};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
+use crate::wire::batch::SHORT_RECORDS_EXTENSION;
 use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{
     CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, SMALL_FRAMES_EXTENSION, Terms,
@@ -41,8 +42,10 @@ pub(crate) fn extensions(config: &Config, bytes_max: u32, is_mesh: bool) -> Vec<
     let mut extensions = Vec::new();
     if config.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
-        extensions
-            .extend([CALLS_EXTENSION, RECLAIM_EXTENSION, STREAMS_EXTENSION].map(|id| (id, Box::default())));
+        extensions.extend(
+            [CALLS_EXTENSION, RECLAIM_EXTENSION, STREAMS_EXTENSION, SHORT_RECORDS_EXTENSION]
+                .map(|id| (id, Box::default())),
+        );
         if is_mesh {
             extensions.push((WATCHED_LANE_EXTENSION, Box::default()));
         }
@@ -86,6 +89,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     let peer_offers = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = peer_offers(CALLS_EXTENSION);
     connection.calls.has_streams = connection.calls.is_extended && peer_offers(STREAMS_EXTENSION);
+    connection.calls.has_short_records = peer_offers(SHORT_RECORDS_EXTENSION);
     connection.is_watched_lane = connection.lane == Lane::Completion && peer_offers(WATCHED_LANE_EXTENSION);
     if core.config.strict_budget {
         connection.queue.limit_frames(STRICT_FRAMES);

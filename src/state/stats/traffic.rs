@@ -20,10 +20,10 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
-    /// Counts a record that was accepted for sending.
+    /// Counts records that were accepted for sending.
     #[inline]
-    pub(crate) fn count(&mut self, bytes: usize) {
-        self.records += 1;
+    pub(crate) fn count(&mut self, records: u32, bytes: usize) {
+        self.records += u64::from(records);
         self.bytes += bytes as u64;
     }
 

@@ -47,7 +47,11 @@ fn raw_server(extensions: &[&[u8]]) -> (Raw, Node) {
         std::slice::from_ref(&raw.endpoint),
         Balancing::default(),
     );
-    assert!(raw.hello(&mut node).extensions.ends_with(&[CALLS, &[5, 0, 0, 0, 0], STREAMS].concat()));
+    assert!(
+        raw.hello(&mut node)
+            .extensions
+            .ends_with(&[CALLS, &[5, 0, 0, 0, 0], STREAMS, &[9, 0, 0, 0, 0]].concat())
+    );
     raw.admit(&mut node);
     node.events();
     (raw, node)

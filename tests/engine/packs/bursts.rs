@@ -67,13 +67,20 @@ impl Link {
     }
 }
 
+/// Cuts a message into so many parts.
+fn in_parts(message: &[u8], parts: usize) -> Vec<&[u8]> {
+    (0..parts)
+        .map(|part| &message[message.len() * part / parts..message.len() * (part + 1) / parts])
+        .collect()
+}
+
 /// `send_with_receipt` always takes the general path. Nobody turns, so the queues fill up.
 #[test]
 fn a_burst_is_accepted_counted_and_delivered_as_messages_with_receipts_are() {
-    let long_name = "n".repeat(36);
+    let long_name = "n".repeat(200);
     for (seed, way) in (0..).zip([Way::Channel, Way::Server, Way::Client, Way::Node].repeat(2)) {
         let mut dice = Dice(seed);
-        let name = ["c", "prices", &long_name[1..], &long_name][(seed as usize + seed as usize / 4) % 4];
+        let name = ["c", "prices", &long_name[..60], &long_name][(seed as usize + seed as usize / 4) % 4];
         let queue_bytes = [64 << 10, 4 << 20][seed as usize / 4];
         let [mut bursting, mut plain] = [(); 2].map(|()| Link::new(way, name, queue_bytes));
         let (mut accepted, mut refusals) = (Vec::new(), 0);
@@ -81,18 +88,19 @@ fn a_burst_is_accepted_counted_and_delivered_as_messages_with_receipts_are() {
             let most = dice.pick(&[2, 100, 100, 4_200]).unwrap();
             let messages: Vec<_> =
                 (0..dice.index(300)).map(|_| vec![dice.roll(256) as u8; dice.index(most)]).collect();
+            let parts = 1 + dice.index(3);
             let (engine, to) = bursting.split();
             let results: Vec<_> = if dice.roll(2) == 0 {
-                messages.iter().map(|message| engine.send(to, &[message])).collect()
+                messages.iter().map(|message| engine.send(to, &in_parts(message, parts))).collect()
             } else {
                 let mut outbox = engine.outbox();
-                messages.iter().map(|message| outbox.send(to, &[message])).collect()
+                messages.iter().map(|message| outbox.send(to, &in_parts(message, parts))).collect()
             };
             let (engine, to) = plain.split();
             for (message, result) in messages.into_iter().zip(results) {
                 assert_eq!(
                     result,
-                    engine.send_with_receipt(to, &[&message]).map(drop),
+                    engine.send_with_receipt(to, &in_parts(&message, parts)).map(drop),
                     "{way:?}, seed {seed}"
                 );
                 refusals += u32::from(result == Err(SendError::WouldBlock));

@@ -65,6 +65,37 @@ fn the_records_of_a_pack_arrive_in_order_with_all_their_parts() {
 }
 
 #[test]
+fn a_short_record_has_the_head_of_the_record_before_it() {
+    let (mut raw, mut node) = server_of_raw();
+    let short = |parts: &'static [&'static [u8]]| (Vec::new(), parts);
+    let records: [Record<'_>; 9] = [
+        (channel_send(CHANNEL), &[b"one"]),
+        short(&[b"two"]),
+        short(&[b"three", b"parts", b""]),
+        short(&[b""]),
+        (channel_send("elsewhere"), &[b"astray"]),
+        short(&[b"astray too"]),
+        (channel_request(7, CHANNEL), &[b"asked"]),
+        (channel_send(CHANNEL), &[b"four"]),
+        short(&[b"five"]),
+    ];
+    // Shares end within the pack, in front of each of these records.
+    raw.send(&pack(&records.iter().cycle().take(9 * 64).cloned().collect::<Vec<_>>()), &[]);
+    let expected = ["one", "two", "three|parts|", "", "? asked", "four", "five"].repeat(64);
+    assert_eq!(heard(&hear(&mut raw, &mut node)), expected);
+    assert_eq!(node.engine.snapshot().counters.misdirected, 2 * 64);
+}
+
+#[test]
+fn a_short_message_without_a_part_ends_its_connection() {
+    let (raw, mut node) = server_of_raw();
+    raw.send(&pack(&[(channel_send(CHANNEL), &[b"one"]), (vec![], &[b"two"]), (vec![], &[])]), &[]);
+    until(&mut [&mut node], "the connection ends", |nodes| nodes[0].ready_peers() == 0);
+    assert_eq!(node.engine.snapshot().counters.protocol_errors, 1);
+    assert_eq!(heard(&node.events()), ["one", "two"]);
+}
+
+#[test]
 fn a_client_accepts_replies_in_a_pack() {
     let (mut raw, mut node) = client_of(credit(TAKEN));
     for _ in 0..3 {
@@ -240,6 +271,7 @@ fn a_malformed_pack_ends_its_connection_and_none_of_its_records_is_delivered() {
         ("a head without a command", of((vec![0x5A, 0x4D], &[]))),
         ("a pack above the announced size", pack(&vec![(channel_send(CHANNEL), &[&[7; 4_000][..]][..]); 70])),
         ("flags", lying(4, 1)),
+        ("a short record at the beginning", pack(&[(vec![], &[b"short"]), good.clone()])),
     ];
     for command in [raw::HELLO, raw::UPDATE, raw::PROBE, ACK, 8, 15] {
         wrong.push(("a record that may not be packed", of((head(command, &1_u64.to_be_bytes()), &[]))));

@@ -58,6 +58,20 @@ fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
     assert_eq!(without_a_turn(&mut raw, 1), [all]);
 }
 
+#[test]
+fn only_a_peer_that_takes_short_records_gets_them() {
+    for (extension, full) in [(&[][..], 20), (&[9, 0, 0, 0, 0], 9)] {
+        let (mut raw, mut node) = client_of([&credit(TAKEN), extension].concat());
+        let (mut outbox, channel) = (node.engine.outbox(), channel());
+        (0..20).for_each(|_| outbox.send(&channel, &[b"two", b"parts"]).unwrap());
+        outbox.flush();
+        drop(outbox);
+        let records = unpack(&raw.wait(&mut node, PACK).frames[0]);
+        assert!(records.len() == 20 && records.iter().all(|(_, parts)| parts == &[&b"two"[..], b"parts"]));
+        assert_eq!(records.iter().position(|(head, _)| head.is_empty()).unwrap_or(20), full);
+    }
+}
+
 /// A single record needs no turn, no timer and no further record to leave.
 #[test]
 fn a_single_record_leaves_with_its_call() {

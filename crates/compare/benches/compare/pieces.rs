@@ -65,14 +65,11 @@ impl Library for Pieces {
         dial(&mut engine, "caller", &announce_free_port());
         await_ready(&mut engine, 1);
         engine.request_stream(&channel(), &[b"?"], Duration::MAX).unwrap();
-        let mut host = host_fn(
-            #[inline(always)]
-            |event, _| {
-                if let Event::Piece { parts, .. } = event {
-                    sink.take(parts.get(0).unwrap());
-                }
-            },
-        );
+        let mut host = host_fn(|event, _| {
+            if let Event::Piece { parts, .. } = event {
+                sink.take(parts.get(0).unwrap());
+            }
+        });
         loop {
             engine.wait(None).unwrap();
             engine.turn_for(Duration::from_millis(2), &mut host).polled().unwrap();

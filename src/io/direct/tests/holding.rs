@@ -22,7 +22,8 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     let records = (0..batched.max(1)).map(|_| dice.parts(&SIZES)).collect::<Vec<_>>();
     let mut frame = Vec::new();
     for parts in &records {
-        batch::put(&mut frame, HEAD, parts);
+        let is_short = !frame.is_empty() && dice.below(3) > 0;
+        batch::put(&mut frame, if is_short { &[] } else { HEAD }, parts);
     }
     let bytes = if batched == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
     let at = dice.size(&SIZES);

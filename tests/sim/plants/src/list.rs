@@ -90,6 +90,13 @@ pub const PLANTS: &[Plant] = &[
         text: "self.entries.push_back(entry);",
         by: "if PLANTED { self.entries.make_contiguous().reverse(); } self.entries.push_back(entry);",
     },
+    // A batch that exceeds the credit is cut in front of a short record, which does not get its head back.
+    Plant {
+        name: "headless-rest",
+        file: "flow/entry.rs",
+        text: "self.at = batch::restore_head(&mut self.bytes, next);",
+        by: "self.at = if PLANTED { next.at } else { batch::restore_head(&mut self.bytes, next) };",
+    },
     // A large record overtakes an open pack.
     Plant {
         name: "large-overtakes",
