@@ -27,6 +27,11 @@ impl<T: Copy + Ord> TimerHeap<T> {
         (self.heap.capacity(), self.places.capacity())
     }
 
+    pub(crate) fn clear(&mut self) {
+        self.heap.clear();
+        self.places.clear();
+    }
+
     /// Returns the earliest time, and its index.
     #[inline]
     pub(crate) fn first(&self) -> Option<(T, u32)> {

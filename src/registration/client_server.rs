@@ -20,16 +20,10 @@ use crate::state::ids::TopologyIx;
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
-use crate::state::topology::routing::Selector;
+use crate::state::topology::selector::{Selector, WEIGHT_DEFAULT};
 use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::wire::{Lane, Service};
 use std::collections::HashMap;
-
-/// The weight of a server until another weight is known.
-const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
-    Ok(weight) => weight,
-    Err(_) => unreachable!(),
-};
 
 /// The settings of a server, which takes the messages and requests that [`Client`]s send to one channel.
 ///

@@ -32,7 +32,7 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::sending::CallsSoFar;
 use crate::state::peer::ConnectionId;
-use crate::state::topology::{handover, selection};
+use crate::state::topology::{handover, selector};
 
 /// How the callers of a layer behave.
 #[derive(Debug, Clone, Copy)]
@@ -505,7 +505,7 @@ impl<W: Clone> WaitQueue<W> {
 
 impl Group {
     fn owner(&self, key: u64) -> Option<ConnectionId> {
-        self.hashes.iter().max_by_key(|(hash, _)| selection::score(key, *hash)).map(|(_, id)| *id)
+        self.hashes.iter().max_by_key(|(hash, _)| selector::score(key, *hash)).map(|(_, id)| *id)
     }
 
     fn note_awaited(&mut self, calls: Option<CallsSoFar>) {

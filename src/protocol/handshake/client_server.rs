@@ -12,6 +12,7 @@ use crate::state::connection::Side;
 use crate::state::connection::ending::End;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Failure;
+use crate::state::topology::selector::{WEIGHT_DEFAULT, rid_hash};
 use crate::wire::{Admission, HostState, Lane, RejectReason, Sender, TopologyKind};
 
 /// Checks the hello of a client. If the peer already has a connection, returns that connection. The hello
@@ -74,7 +75,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     core.table.intent(intent).expected.judge(admit)
 }
 
-/// Applies the load-balancing weight that a server announces for itself.
+/// Tells the load balancer the RID of a server, and the weight that it announces for itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
     let Some(connection) = core.table.get(index) else { return };
     // If the host has removed this server, setting its weight would put it back into the selector.
@@ -84,7 +85,9 @@ pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Ad
     let Side::Dialled { intent } = connection.side else { return };
     let topology = connection.topology;
     let weight = admission.channels().find(|(name, _)| *name == admission.name()).map(|(_, weight)| weight);
-    if let (Some(weight), Some(selector)) = (weight, core.topologies.selector_mut(topology)) {
-        selector.set(intent, weight);
+    let Some(selector) = core.topologies.selector_mut(topology) else { return };
+    if weight.is_some() || !selector.contains(intent) {
+        selector.set(intent, weight.unwrap_or(WEIGHT_DEFAULT));
     }
+    selector.identify(intent, rid_hash(admission.rid()));
 }

@@ -49,6 +49,7 @@ pub(crate) fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
     // The selection of peers for calls no longer avoids this one.
     connection.calls.has_missed = false;
     connection.calls.given_up = 0;
+    core.topologies.get_mut(topology).note_relief(index);
     if let Some(trip) = trip {
         core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
         credit::note_round_trip(core, index, trip);

@@ -159,6 +159,7 @@ pub(crate) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool
     if connection.queue.has_payload() {
         egress::flush_soon(&mut core.sending, connection);
     }
+    core.topologies.get_mut(connection.topology).note_relief(index);
     connection.queue.apply(grant) && connection.ledger.apply(grant)
 }
 

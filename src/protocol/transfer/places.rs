@@ -69,7 +69,11 @@ pub(crate) fn need(core: &Core) -> Need {
 pub(crate) fn expire(core: &mut Core) {
     let now = core.watch.moment().now;
     if let Some(number) = core.sending.abandoned.pop_due(now) {
-        change(core, ConnectionIx::of_number(number), |places| places.expire(now));
+        let index = ConnectionIx::of_number(number);
+        change(core, index, |places| places.expire(now));
+        if let Some(member) = core.table.get(index) {
+            core.topologies.get_mut(member.topology).note_relief(index);
+        }
     }
 }
 

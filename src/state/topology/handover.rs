@@ -3,7 +3,8 @@
 //! No key is stored. For each earlier set of members, this keeps how far each member's calls by key went. The old
 //! owner of any key follows from that set.
 
-use super::selection::{rid_hash, score};
+use super::selection::rid_hash;
+use super::selector::score;
 use crate::requests::outgoing::Requests;
 use crate::state::connection::sending::CallsSoFar;
 use crate::state::connection::{Connection, Side};

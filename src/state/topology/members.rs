@@ -5,7 +5,8 @@ use std::collections::HashMap;
 
 use slab::Slab;
 
-use super::routing::{Destination, Fitness, Selection, Selector};
+use super::routing::Destination;
+use super::selector::{Selector, rid_hash};
 use crate::name::{ChannelName, Rid};
 use crate::state::dial::descriptor::{NodeDescriptor, Serves};
 use crate::state::ids::{ConnectionIx, IntentIx, MemberIx};
@@ -30,6 +31,28 @@ pub(crate) struct Members {
     /// For each channel, the nodes that serve it.
     selectors: HashMap<ChannelName, Selector<MemberIx>>,
     first_pick: u64,
+}
+
+/// The known nodes of one mesh, by their numbers.
+#[derive(Clone, Copy)]
+pub(super) struct Nodes<'a> {
+    nodes: &'a Slab<Member>,
+    numbers: &'a HashMap<Rid, MemberIx>,
+}
+
+impl<'a> Nodes<'a> {
+    #[inline]
+    pub(super) fn connection(self, number: MemberIx) -> Option<ConnectionIx> {
+        self.nodes.get(number.place())?.connection
+    }
+
+    pub(super) fn rid(self, number: MemberIx) -> Option<&'a [u8]> {
+        Some(self.nodes.get(number.place())?.rid.as_bytes())
+    }
+
+    pub(super) fn number(self, rid: &Rid) -> Option<MemberIx> {
+        self.numbers.get(rid).copied()
+    }
 }
 
 impl Members {
@@ -141,32 +164,16 @@ impl Members {
         }
     }
 
-    /// Returns the connection for the next call on a channel. `fitness` says whether the peer of a connection
-    /// can take the call, given whether it could at the last pick.
-    pub(crate) fn route_to_channel(
-        &mut self,
-        channel: &ChannelName,
-        mut fitness: impl FnMut(ConnectionIx, bool) -> Fitness,
-    ) -> Destination {
-        let Self { nodes, selectors, .. } = self;
-        let Some(selector) = selectors.get_mut(channel) else { return Destination::NotFound };
-        let connection = |number: MemberIx| nodes.get(number.place()).and_then(|known| known.connection);
-        let rid = |number: MemberIx| nodes.get(number.place()).map(|known| known.rid.as_bytes());
-        let fitness =
-            |number, was_fit| connection(number).map_or(Fitness::NotReady, |it| fitness(it, was_fit));
-        match selector.pick_ranked(fitness, rid) {
-            Selection::Member(number) => {
-                connection(number).map_or(Destination::Unavailable, Destination::Connection)
-            }
-            Selection::Unavailable => Destination::Unavailable,
-            Selection::NotFound => Destination::NotFound,
-        }
+    /// Returns the selector of a channel, and the nodes that it knows by number.
+    pub(super) fn of_channel(&self, channel: &ChannelName) -> Option<(&Selector<MemberIx>, Nodes<'_>)> {
+        Some((self.selectors.get(channel)?, Nodes { nodes: &self.nodes, numbers: &self.numbers }))
     }
 
-    /// Returns the connections to the nodes that serve a channel with a weight above 0.
-    pub(crate) fn connections_of(&self, channel: &ChannelName) -> impl Iterator<Item = ConnectionIx> {
-        let numbers = self.selectors.get(channel).into_iter().flat_map(Selector::members);
-        numbers.filter_map(|number| self.nodes.get(number.place())?.connection)
+    pub(super) fn of_channel_mut(
+        &mut self,
+        channel: &ChannelName,
+    ) -> Option<(&mut Selector<MemberIx>, Nodes<'_>)> {
+        Some((self.selectors.get_mut(channel)?, Nodes { nodes: &self.nodes, numbers: &self.numbers }))
     }
 
     fn known(&self, rid: &[u8]) -> Option<&Member> {
@@ -189,11 +196,17 @@ impl Members {
         // A peer may name all its channels again in every update. Sorting them keeps the comparison with the
         // earlier list fast.
         serves.sort_unstable();
+        let known = &self.nodes[number.place()];
+        let hash = known.connection.map(|_| rid_hash(known.rid.as_bytes()));
         for (channel, weight) in &serves {
-            self.selectors
+            let selector = self
+                .selectors
                 .entry(channel.clone())
-                .or_insert_with(|| Selector::beginning_at(self.first_pick))
-                .set(number, *weight);
+                .or_insert_with(|| Selector::beginning_at(self.first_pick));
+            selector.set(number, *weight);
+            if let Some(hash) = hash {
+                selector.identify(number, hash);
+            }
         }
         let before = std::mem::replace(&mut self.nodes[number.place()].serves, serves);
         let after = &self.nodes[number.place()].serves;

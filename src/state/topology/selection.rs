@@ -1,15 +1,16 @@
-//! Chooses the connection for a call: finds the suitable members in the table, and picks the next one by
-//! weight.
+//! Chooses the connection for a call: tells the selector of its channel how each member stands, and looks its pick up in the table.
 
+use super::members::Nodes;
 use super::routing::{Balancing, Destination, Fitness, Selection, Target};
-use super::{Topologies, TopologyEnd};
+use super::selector::{self, Loads, Reliefs, Selector, mix};
+use super::{Topologies, Topology, TopologyEnd};
 use crate::error::{NoRoute, SendError};
 use crate::name::{ChannelName, Generation, MeshName, Rid};
 use crate::requests::outgoing::Requests;
-use crate::rng::{Draws, fnv1a};
+use crate::rng::fnv1a;
 use crate::state::connection::Connection;
 use crate::state::dial::intents::IntentPhase;
-use crate::state::ids::{ConnectionIx, IntentIx};
+use crate::state::ids::{ConnectionIx, IntentIx, MemberIx};
 use crate::state::peer::{ConnectionId, Evidence};
 use crate::state::table::Table;
 
@@ -45,38 +46,184 @@ pub(crate) fn select(
             });
         }
     };
-    let (end, mut picked) = (&mut topology.end, None);
-    if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
-        if let Some(owner) = owner(end, table, channel, fnv1a(key)) {
-            return Ok(Destination::Connection(owner.id.index()));
-        }
-    } else if topology.policy.balancing == Balancing::RoundRobin {
-        // Asking only the member whose turn it is costs less than asking all, and that member is nearly always fit.
-        // One that was not is asked until it is, because each wasted pick distorts the shares of the others.
-        let is_fit = |member: &Connection| !member.calls.has_missed && has_room(member);
-        if let Destination::Connection(index) =
-            in_turn(end, table, channel, |member, was_fit| was_fit || is_fit(member))
-        {
-            picked = table.get(index);
-            if picked.is_none_or(is_fit) {
-                return Ok(Destination::Connection(index));
-            }
-        }
+    if let Some(owner) = to.keyed().and_then(|(_, key)| owner(&topology.end, table, channel, fnv1a(key))) {
+        return Ok(Destination::Connection(owner.id.index()));
     }
-    let Some(healthiest) = serving(end, table, channel).min_by_key(|each| each.calls.has_missed) else {
-        return Ok(in_turn(end, table, channel, |_, _| true));
+    let pick = |topology: &mut Topology, may_have_missed: bool| {
+        let is_fit = |member: &Connection| (may_have_missed || !member.calls.has_missed) && has_room(member);
+        balance(topology, (table, requests), (channel, is_request), is_fit)
     };
-    let is_fit =
-        |member: &Connection| member.calls.has_missed == healthiest.calls.has_missed && has_room(member);
-    if let Some(member) = picked.filter(|member| is_fit(member)) {
-        return Ok(Destination::Connection(member.id.index()));
+    let first = pick(topology, false);
+    if let Destination::Connection(_) = first {
+        return Ok(first);
     }
-    let counts = topology.policy.balancing == Balancing::FewestPending;
-    let load = |member: &Connection| if counts { pending(member, requests, is_request) } else { 0 };
-    Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
-        Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
-        None => Destination::Full(healthiest.id.index()),
+    let Some(healthiest) = serving(&topology.end, table, channel).min_by_key(|each| each.calls.has_missed)
+    else {
+        return Ok(first);
+    };
+    Ok(match healthiest.calls.has_missed.then(|| pick(topology, true)) {
+        Some(second @ Destination::Connection(_)) => second,
+        _ => Destination::Full(healthiest.id.index()),
     })
+}
+
+/// The members of a channel, as its selector knows them: a client's servers, or the nodes of a mesh.
+trait Roster: Copy {
+    type Number: Copy + Ord;
+
+    /// Returns the connection of a member, or else its fitness.
+    fn connection(self, table: &Table, number: Self::Number) -> Result<ConnectionIx, Fitness>;
+
+    fn number_of(self, connection: &Connection) -> Option<Self::Number>;
+
+    /// Returns what orders the members in the same way in each run.
+    fn rank(self, number: Self::Number) -> impl Ord;
+
+    /// Returns the connection of a member that takes calls.
+    #[inline]
+    fn serving(self, table: &Table, number: Self::Number) -> Option<&Connection> {
+        table.get(self.connection(table, number).ok()?).filter(|each| takes_work(table, each))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Servers;
+
+impl Roster for Servers {
+    type Number = IntentIx;
+
+    #[inline]
+    fn connection(self, table: &Table, intent: IntentIx) -> Result<ConnectionIx, Fitness> {
+        match table.intent(intent).phase {
+            IntentPhase::NotRequired | IntentPhase::Retired | IntentPhase::Off => Err(Fitness::NotServing),
+            IntentPhase::Waiting { .. } | IntentPhase::Covered { .. } => Err(Fitness::NotReady),
+            IntentPhase::Connected { connection } => Ok(connection),
+        }
+    }
+
+    fn number_of(self, connection: &Connection) -> Option<IntentIx> {
+        connection.intent()
+    }
+
+    fn rank(self, intent: IntentIx) -> impl Ord {
+        intent
+    }
+}
+
+impl Roster for Nodes<'_> {
+    type Number = MemberIx;
+
+    #[inline]
+    fn connection(self, _: &Table, number: MemberIx) -> Result<ConnectionIx, Fitness> {
+        self.connection(number).ok_or(Fitness::NotReady)
+    }
+
+    fn number_of(self, connection: &Connection) -> Option<MemberIx> {
+        self.number(connection.peer.as_ref()?.rid())
+    }
+
+    fn rank(self, number: MemberIx) -> impl Ord {
+        self.rid(number)
+    }
+}
+
+/// One call by channel, as a selector needs to know it.
+struct Call<'a, R, F> {
+    roster: R,
+    table: &'a Table,
+    requests: &'a Requests,
+    reliefs: &'a Reliefs,
+    /// A mesh node's connection to itself, which confirms its messages without a grant.
+    loopback: Option<ConnectionIx>,
+    is_request: bool,
+    is_fit: F,
+}
+
+impl<R: Roster, F: Fn(&Connection) -> bool> Loads<R::Number> for Call<'_, R, F> {
+    fn is_for_request(&self) -> bool {
+        self.is_request
+    }
+
+    #[inline]
+    fn of(&self, number: R::Number) -> Option<u64> {
+        let member = self.roster.serving(self.table, number).filter(|it| (self.is_fit)(it))?;
+        Some(pending(member, self.requests, self.is_request))
+    }
+
+    fn reliefs(&self) -> &Reliefs {
+        self.reliefs
+    }
+
+    fn unreported(&self) -> Option<R::Number> {
+        self.member_on(self.loopback?)
+    }
+
+    fn member_on(&self, connection: ConnectionIx) -> Option<R::Number> {
+        self.roster.number_of(self.table.get(connection)?)
+    }
+}
+
+impl<R: Roster, F: Fn(&Connection) -> bool> Call<'_, R, F> {
+    #[inline]
+    fn pick(&self, selector: &mut Selector<R::Number>, balancing: Balancing) -> Destination {
+        let rank = |number| self.roster.rank(number);
+        let mut fewest = None;
+        if balancing == Balancing::FewestPending {
+            fewest = selector.pick_fewest(self, rank);
+            debug_assert_eq!(
+                fewest.and_then(|it| self.of(it)),
+                selector.members().filter_map(|it| self.of(it)).min()
+            );
+        }
+        // If no member has a load, none is fit, and the turns only find out why.
+        match fewest.map_or_else(|| selector.pick_ranked(|it| self.fitness(it), rank), Selection::Member) {
+            Selection::Member(number) => self
+                .roster
+                .connection(self.table, number)
+                .map_or(Destination::Unavailable, Destination::Connection),
+            Selection::Unavailable => Destination::Unavailable,
+            Selection::NotFound => Destination::NotFound,
+        }
+    }
+
+    #[inline]
+    fn fitness(&self, number: R::Number) -> Fitness {
+        let connection = match self.roster.connection(self.table, number) {
+            Ok(index) => self.table.get(index),
+            Err(fitness) => return fitness,
+        };
+        match Fitness::of(connection) {
+            Fitness::Ready if connection.is_none_or(|it| self.table.is_retired(it) || !(self.is_fit)(it)) => {
+                Fitness::NotReady
+            }
+            fitness => fitness,
+        }
+    }
+}
+
+/// Picks among the members that take calls and are fit, as the topology's balancing says.
+#[inline]
+fn balance(
+    Topology { end, policy, reliefs, .. }: &mut Topology,
+    (table, requests): (&Table, &Requests),
+    (channel, is_request): (&ChannelName, bool),
+    is_fit: impl Fn(&Connection) -> bool,
+) -> Destination {
+    match end {
+        TopologyEnd::Client { selector } => {
+            let call = Call { roster: Servers, table, requests, reliefs, loopback: None, is_request, is_fit };
+            call.pick(selector, policy.balancing)
+        }
+        TopologyEnd::Mesh(mesh) => {
+            let loopback = Some(mesh.loopback);
+            let Some((selector, roster)) = mesh.members.of_channel_mut(channel) else {
+                return Destination::NotFound;
+            };
+            Call { roster, table, requests, reliefs, loopback, is_request, is_fit }
+                .pick(selector, policy.balancing)
+        }
+        _ => Destination::NotFound,
+    }
 }
 
 /// Returns how many calls of this host a member is known not to have finished. Handled messages are confirmed late, so
@@ -94,61 +241,26 @@ pub(crate) fn owner<'t>(
     channel: &ChannelName,
     key: u64,
 ) -> Option<&'t Connection> {
-    serving(end, table, channel).max_by_key(|each| score(key, rid_hash(each)))
-}
-
-/// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.
-#[inline]
-pub(crate) fn score(key: u64, rid_hash: u64) -> u64 {
-    mix(key ^ rid_hash)
+    let owner = match end {
+        TopologyEnd::Client { selector } => selector.owner(key, |it| Servers.serving(table, it)),
+        TopologyEnd::Mesh(mesh) => {
+            let (selector, nodes) = mesh.members.of_channel(channel)?;
+            selector.owner(key, |it| nodes.serving(table, it))
+        }
+        _ => None,
+    };
+    let of_all = || serving(end, table, channel).max_by_key(|each| selector::score(key, rid_hash(each)));
+    debug_assert_eq!(owner.map(|it| it.id), of_all().map(|it| it.id));
+    owner
 }
 
 pub(crate) fn rid_hash(member: &Connection) -> u64 {
-    member.peer.as_ref().map_or(0, |peer| mix(fnv1a(peer.rid().as_bytes())))
-}
-
-#[inline]
-fn mix(number: u64) -> u64 {
-    Draws::new(number).next()
+    member.peer.as_ref().map_or(0, |peer| selector::rid_hash(peer.rid().as_bytes()))
 }
 
 /// Returns a number that changes with the members of a channel that take calls.
 pub(crate) fn digest(end: &TopologyEnd, table: &Table, channel: &ChannelName) -> u64 {
     serving(end, table, channel).fold(0, |digest, member| digest ^ mix(member.id.to_u64()))
-}
-
-/// Picks by weight among the members that take calls and are fit. `is_fit` learns whether a member was at the last pick.
-fn in_turn(
-    end: &mut TopologyEnd,
-    table: &Table,
-    channel: &ChannelName,
-    is_fit: impl Fn(&Connection, bool) -> bool,
-) -> Destination {
-    let fitness = |index: ConnectionIx, was_fit| {
-        let connection = table.get(index);
-        match Fitness::of(connection) {
-            Fitness::Ready if connection.is_some_and(|it| table.is_retired(it)) => Fitness::NotReady,
-            Fitness::Ready if !connection.is_some_and(|it| is_fit(it, was_fit)) => Fitness::NotReady,
-            fitness => fitness,
-        }
-    };
-    let selector = match end {
-        TopologyEnd::Client { selector } => selector,
-        TopologyEnd::Mesh(mesh) => return mesh.members.route_to_channel(channel, fitness),
-        _ => return Destination::NotFound,
-    };
-    let fitness = |intent, was_fit| match table.intent(intent).phase {
-        IntentPhase::NotRequired | IntentPhase::Retired | IntentPhase::Off => Fitness::NotServing,
-        IntentPhase::Waiting { .. } | IntentPhase::Covered { .. } => Fitness::NotReady,
-        IntentPhase::Connected { connection } => fitness(connection, was_fit),
-    };
-    match selector.pick_ranked(fitness, |intent| intent) {
-        Selection::Member(intent) => {
-            connected(table, intent).map_or(Destination::Unavailable, Destination::Connection)
-        }
-        Selection::Unavailable => Destination::Unavailable,
-        Selection::NotFound => Destination::NotFound,
-    }
 }
 
 /// Returns the members of a channel that take calls.
@@ -158,15 +270,16 @@ pub(crate) fn serving<'t>(
     channel: &ChannelName,
 ) -> impl Iterator<Item = &'t Connection> {
     let (servers, nodes) = match end {
-        TopologyEnd::Client { selector } => (Some(selector.members()), None),
-        TopologyEnd::Mesh(mesh) => (None, Some(mesh.members.connections_of(channel))),
+        TopologyEnd::Client { selector } => (Some(selector), None),
+        TopologyEnd::Mesh(mesh) => (None, mesh.members.of_channel(channel)),
         _ => (None, None),
     };
-    let servers = servers.into_iter().flatten().filter_map(|intent| connected(table, intent));
-    servers
-        .chain(nodes.into_iter().flatten())
-        .filter_map(|index| table.get(index))
-        .filter(|each| takes_work(table, each))
+    let servers = servers.into_iter().flat_map(Selector::members).filter_map(|it| Servers.serving(table, it));
+    servers.chain(
+        nodes
+            .into_iter()
+            .flat_map(move |(all, nodes)| all.members().filter_map(move |it| nodes.serving(table, it))),
+    )
 }
 
 /// Returns whether a connection is among them.
@@ -194,7 +307,7 @@ pub(crate) fn only_server(
     channel: &ChannelName,
 ) -> Option<ConnectionIx> {
     let TopologyEnd::Client { selector } = &topologies.called(channel)?.end else { return None };
-    connected(table, selector.only()?)
+    Servers.connection(table, selector.only()?).ok()
 }
 
 /// Returns whether a channel has members that take calls, and `is_full` is true of all that a call may pick.
@@ -208,14 +321,6 @@ pub(crate) fn are_all(
         .map(|each| (each.calls.has_missed, is_full(each)))
         .min()
         .is_some_and(|(_, is_full)| is_full)
-}
-
-#[inline]
-fn connected(table: &Table, intent: IntentIx) -> Option<ConnectionIx> {
-    match table.intent(intent).phase {
-        IntentPhase::Connected { connection } => Some(connection),
-        _ => None,
-    }
 }
 
 /// Returns whether one run of a mesh node is ready. That run can be this node itself.
@@ -254,9 +359,8 @@ fn server(topologies: &Topologies, table: &Table, channel: &ChannelName, rid: &R
     let TopologyEnd::Client { selector } = &topologies.get(topologies.client(channel)?).end else {
         return None;
     };
-    let mut servers = selector.all().filter_map(|intent| table.get(connected(table, intent)?));
-    let named =
-        servers.find(|it| it.peer.as_ref().is_some_and(|peer| peer.rid() == rid) && takes_work(table, it));
+    let mut servers = selector.named(rid).filter_map(|intent| Servers.serving(table, intent));
+    let named = servers.find(|it| it.peer.as_ref().is_some_and(|peer| peer.rid() == rid));
     Some(named.map_or(Destination::Unavailable, |it| Destination::Connection(it.id.index())))
 }
 

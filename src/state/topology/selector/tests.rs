@@ -1,5 +1,7 @@
 //! Tests of each rule of selection, and of its evenness under random weights and changes.
 
+use std::cell::Cell;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -111,7 +113,7 @@ fn live(members: &mut Selector<u32>, (number, change, ready, count): Change) -> 
         Some(each) => members.set(number, weight(each)),
         None => drop(members.remove(number)),
     }
-    let eligible = |member: &Candidate<u32>| member.weight.get() > 0;
+    let eligible = |member: &Candidate<u32>| member.weight() > 0;
     let is_ready = |number: u32| ready & (1 << number) != 0;
     let fitness = |number| if is_ready(number) { Fitness::Ready } else { Fitness::NotReady };
     for _ in 0..count {
@@ -176,7 +178,7 @@ proptest! {
         let mut counts = [0_i64; 6];
         let shares: Vec<(u32, i64)> = members.members.iter()
             .filter(|member| ready & (1 << member.number) != 0)
-            .map(|member| (member.number, member.earns())).collect();
+            .map(|member| (member.number, i64::from(member.weight()))).collect();
         let round: i64 = shares.iter().map(|(_, weight)| weight).sum();
         for pick in 1..=500 {
             let Selection::Member(number) = members.pick(fitness) else { break };
@@ -210,4 +212,124 @@ fn a_pick_allocates_nothing() {
         }
     });
     assert_eq!(heap.count_total, 0);
+}
+
+#[test]
+fn picks_that_find_no_member_change_no_turn() {
+    let mut members = members(&[5, 1, 1]);
+    let interrupted: String = (0..14)
+        .map(|_| {
+            assert_eq!(members.pick(|_| Fitness::NotReady), Selection::Unavailable);
+            picks(&mut members, 1)
+        })
+        .collect();
+    assert_eq!(interrupted, "aaabaacaaabaac");
+}
+
+#[test]
+fn a_light_member_gets_its_share_although_a_weight_changes_before_each_pick() {
+    let mut members = members(&[900, 100, 10]);
+    let all: String = (0..10_000)
+        .map(|pick| {
+            members.set(0, weight(889 + 2 * (pick % 2)));
+            picks(&mut members, 1)
+        })
+        .collect();
+    assert!((98..=102).contains(&all.matches('c').count()), "{}", all.matches('c').count());
+}
+
+#[test]
+fn a_pick_among_a_thousand_weights_asks_one_member() {
+    let mut members = members(&(1..=1_000).collect::<Vec<_>>());
+    members.pick(all_ready);
+    let asked = Cell::new(0);
+    for _ in 0..2_000 {
+        members.pick(|_| {
+            asked.update(|count| count + 1);
+            Fitness::Ready
+        });
+    }
+    assert_eq!(asked.get(), 2_000);
+}
+
+/// Members whose connections have their numbers.
+#[derive(Default)]
+struct Model {
+    loads: Vec<Option<u64>>,
+    reliefs: Reliefs,
+    asked: Cell<usize>,
+}
+
+impl Loads<u32> for Model {
+    fn is_for_request(&self) -> bool {
+        true
+    }
+
+    fn of(&self, member: u32) -> Option<u64> {
+        self.asked.update(|count| count + 1);
+        self.loads[member as usize]
+    }
+
+    fn reliefs(&self) -> &Reliefs {
+        &self.reliefs
+    }
+
+    fn unreported(&self) -> Option<u32> {
+        None
+    }
+
+    fn member_on(&self, connection: ConnectionIx) -> Option<u32> {
+        Some(connection.number())
+    }
+}
+
+impl Model {
+    fn set(&mut self, member: u32, load: u64) {
+        if self.loads[member as usize].replace(load).is_some_and(|before| load < before) {
+            self.reliefs.push(ConnectionIx::of_number(member));
+        }
+    }
+}
+
+#[test]
+fn the_least_load_is_found_by_asking_few_of_a_thousand_members() {
+    let (mut members, mut model) =
+        (members(&[1; 1_000]), Model { loads: vec![Some(3); 1_000], ..Model::default() });
+    members.pick_fewest(&model, |number| number);
+    model.asked.set(0);
+    for member in (0..2_000).map(|pick| pick * 7 % 1_000) {
+        model.set(member, 2);
+        assert_eq!(members.pick_fewest(&model, |number| number), Some(member));
+        model.set(member, 3);
+    }
+    assert!(model.asked.get() <= 3 * 2_000, "{}", model.asked.get());
+}
+
+#[test]
+fn equal_loads_take_turns_by_weight() {
+    let (mut members, model) =
+        (members(&[3, 1, 0, 2]), Model { loads: vec![Some(0); 4], ..Model::default() });
+    let mut counts = [0; 4];
+    (0..600).for_each(|_| counts[members.pick_fewest(&model, |number| number).unwrap() as usize] += 1);
+    assert_eq!(counts, [300, 100, 0, 200]);
+}
+
+proptest! {
+    #[test]
+    fn each_pick_has_the_least_load_of_the_members_that_take_it(
+        steps in prop::collection::vec((0..8_u32, 0..5_u64, any::<bool>(), 0..3_usize), 0..200),
+    ) {
+        let mut members = members(&[1, 2, 3, 0, 1, 1, 1, 9]);
+        let mut model = Model { loads: vec![Some(2); 8], ..Model::default() };
+        let mut loads = [2; 8];
+        for (member, load, is_fit, picks) in steps {
+            model.loads[member as usize] = Some(std::mem::replace(&mut loads[member as usize], load));
+            model.set(member, load);
+            model.loads[member as usize] = is_fit.then_some(load);
+            for _ in 0..picks {
+                let least = members.members().filter_map(|it| model.of(it)).min();
+                prop_assert_eq!(members.pick_fewest(&model, |number| number).and_then(|it| model.of(it)), least);
+            }
+        }
+    }
 }
