@@ -1,12 +1,13 @@
 //! The queue of a feed under `keep_latest`: the newest record of each topic, until the host gets it. `pacing.rs` decides when that is.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher;
 use std::time::Duration;
 
 use super::bound::weigh;
 use super::pacing::{Action, Fill, Pacing};
 use crate::clock::ClockTime;
+use crate::collections::bytes::are_equal;
+use crate::collections::route_hash::RouteHashes;
 
 /// The tables shrink after they have been mostly empty for this long, but keep room for `KEPT_TOPICS`.
 const SHRINK_AFTER: Duration = Duration::from_secs(4);
@@ -24,8 +25,6 @@ pub(crate) trait Record: Default {
     fn topic(&self) -> &[u8];
     /// Returns the index of its topic, if it is an envelope whose records have numbers.
     fn topic_index(&self) -> Option<u32>;
-    /// Returns the size of the frames that it keeps.
-    fn bytes(&self) -> usize;
     /// Returns whether it is a publisher's retained copy of a record that is accounted for.
     fn is_retained_copy(&self) -> bool;
     /// Returns whether two records of one topic are numbered, and have the same number.
@@ -58,7 +57,7 @@ pub(crate) struct Conflation<R> {
     waiting: VecDeque<Waiting<R>>,
     /// The index in `waiting` plus `delivered`, by the hash of the topic. A key that owned the name would allocate for each record.
     /// If two hashes collide, a record is delivered that could have been skipped.
-    positions: HashMap<u64, u64>,
+    positions: HashMap<u64, u64, RouteHashes>,
     delivered: u64,
     /// When the records last filled a quarter of `waiting`.
     filled_at: ClockTime,
@@ -72,7 +71,7 @@ impl<R: Record> Conflation<R> {
     pub(super) fn new(bound: LatestBound) -> Self {
         Self {
             waiting: VecDeque::new(),
-            positions: HashMap::new(),
+            positions: HashMap::default(),
             delivered: 0,
             filled_at: ClockTime::START,
             weight: 0,
@@ -112,23 +111,25 @@ impl<R: Record> Conflation<R> {
         self.pacing.advance(fill, now)
     }
 
-    /// Finds the place for a record of this topic, which is the last of `records` in its frame. Also returns how many records that skips.
+    /// Finds the place for a record of this topic, which is the last of `records` in a frame of `bytes`. Also returns how many records
+    /// that skips. `is_copy_of` tells whether it has the number of a waiting record.
+    #[inline]
     pub(crate) fn add(
         &mut self,
         topic: &[u8],
-        record: &R,
-        records: u32,
+        (records, bytes): (u32, usize),
+        is_copy_of: impl FnOnce(&R) -> bool,
         now: ClockTime,
     ) -> (Place<'_, R>, u64) {
         self.pacing.note_record(now);
         if self.waiting.len() >= self.waiting.capacity() / 4 {
             self.filled_at = now;
         }
-        let (topic_hash, end) = (self.positions.hasher().hash_one(topic), self.end());
-        let weight = weigh(1, record.bytes());
+        let (topic_hash, end) = (self.positions.hasher().of_bytes(topic), self.end());
+        let weight = weigh(1, bytes);
         let position = self.positions.entry(topic_hash).or_insert(end);
         let at = (*position - self.delivered) as usize;
-        if self.waiting.get(at).is_none_or(|it| it.record.topic() != topic) {
+        if self.waiting.get(at).is_none_or(|it| !are_equal(it.record.topic(), topic)) {
             *position = end;
             let (at, skipped) = (self.waiting.len(), u64::from(records) - 1);
             self.waiting.push_back(Waiting { record: R::default(), skipped, topic_hash, weight });
@@ -136,7 +137,7 @@ impl<R: Record> Conflation<R> {
             return (Place::Vacant(&mut self.waiting[at].record), skipped);
         }
         let older = &mut self.waiting[at];
-        if record.has_number_of(&older.record) {
+        if is_copy_of(&older.record) {
             return (Place::None, 0);
         }
         let skipped = u64::from(records) - u64::from(older.record.is_retained_copy());
@@ -199,10 +200,6 @@ pub(super) mod tests {
             None
         }
 
-        fn bytes(&self) -> usize {
-            100
-        }
-
         fn is_retained_copy(&self) -> bool {
             self.is_copy
         }
@@ -222,7 +219,8 @@ pub(super) mod tests {
     }
 
     fn put(queue: &mut Conflation<Quote>, quote: Quote, records: u32) -> u64 {
-        let (place, skipped) = queue.add(&quote.topic, &quote, records, ClockTime::START);
+        let (place, skipped) =
+            queue.add(&quote.topic, (records, 100), |it| quote.has_number_of(it), ClockTime::START);
         if let Place::Older(place) | Place::Vacant(place) = place {
             *place = quote;
         }

@@ -140,7 +140,7 @@ impl Link {
         let batched =
             batch::batched_bytes(HEAD.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
         for _ in (0..repeats).take_while(|_| headroom.take(batched)) {
-            batch::put_headless(self.queue.join_short(batched, HEAD.len()).unwrap(), &slices);
+            batch::put_headless(self.queue.join_unchecked(batched).unwrap(), &slices);
             self.accepted += 1;
             self.expected.push_back((HEAD.to_vec(), parts.clone()));
         }

@@ -65,6 +65,11 @@ impl Framed {
         (head, Parts { first, count: self.message.parts.into(), frames: Frames::Encoded(frames) })
     }
 
+    #[inline]
+    pub(super) fn head(&self) -> &[u8] {
+        zmtp::next_frame(self.bytes()).unwrap_or_default().0
+    }
+
     /// Returns the last frame.
     #[inline]
     pub(super) fn last(&self) -> &[u8] {
@@ -87,6 +92,21 @@ impl Framed {
             own.extend_from_slice(&buffer[std::mem::take(at)..][..message.encoded]);
             pool.give_back_read(buffer);
         }
+    }
+
+    /// Makes a copy of an encoded message of two frames the record. Reuses the buffer of an earlier copy of about that size.
+    #[inline]
+    pub(super) fn copy_pair(&mut self, encoded: &[u8], [first, last]: [&[u8]; 2], pool: &mut Pool) {
+        if self.buffer.is_some()
+            || !(encoded.len()..=2 * encoded.len().max(64)).contains(&self.own.capacity())
+        {
+            self.clear(pool);
+            self.own = pool.take_exact(encoded.len());
+        }
+        self.own.clear();
+        self.own.extend_from_slice(encoded);
+        let (bytes, last) = (first.len() + last.len(), last.len());
+        self.message = Message { encoded: encoded.len(), bytes, last, parts: 1, is_truncated: false };
     }
 
     #[inline]

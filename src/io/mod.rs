@@ -59,7 +59,7 @@ pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
 pub(crate) use self::direct::Record;
 pub use self::error::IoError;
 pub(crate) use self::error::{SendRefused, Unpublished};
-pub(crate) use self::inbound::{Inbound, Reading, Received};
+pub(crate) use self::inbound::{Inbound, Reading};
 #[cfg(unix)]
 pub use self::ipc::Binding;
 pub(crate) use self::libzmq::{generate_keys, has_curve};
@@ -74,6 +74,6 @@ pub(crate) use self::socket::{
     Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, Status, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;
-pub(crate) use self::walk::{Rest, Taken, Walk};
+pub(crate) use self::walk::{Received, Rest, Taken, Walk};
 pub use backlog::Backlog;
 pub use system::forks;

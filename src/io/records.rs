@@ -55,7 +55,8 @@ impl Records {
         self.spares.push(record);
     }
 
-    fn take_spare(&mut self) -> Inbound {
+    /// Returns an empty buffer for a record.
+    pub(crate) fn take_spare(&mut self) -> Inbound {
         let spare = self.spares.pop().unwrap_or_default();
         self.unused = self.unused.min(self.spares.len());
         spare

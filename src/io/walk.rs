@@ -1,9 +1,48 @@
-//! A cursor over the records of a received batch, which `wire/batch.rs` has checked.
+//! The content of a received record, and a cursor over the records of a batch that `wire/batch.rs` has checked.
 
-use super::inbound::Received;
 use super::parts::Parts;
 use crate::collections::bytes::are_equal;
 use crate::wire::batch::{self, Batched, Extent, Place, Shape, batched_bytes};
+use crate::wire::numbered;
+
+/// The content of a record. Each access to a frame costs two calls into ZeroMQ, so the head and the first
+/// part are read once.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Received<'a> {
+    /// Frame 0 of the record; empty if there is none.
+    pub(crate) head: &'a [u8],
+    /// The frames after the head.
+    pub(crate) parts: Parts<'a>,
+    /// The size of head and parts together, in bytes.
+    pub(crate) bytes: usize,
+    /// The record had more frames than allowed, which is a protocol error. The excess frames were discarded.
+    pub(crate) is_truncated: bool,
+}
+
+impl<'a> Received<'a> {
+    #[inline]
+    pub(crate) fn batched(record: Batched<'a>) -> Self {
+        let bytes = record.head.len() + record.parts.len();
+        Self { head: record.head, parts: Parts::batched(&record), bytes, is_truncated: false }
+    }
+
+    /// Returns the size of the record in a batch, as a full record.
+    #[inline]
+    pub(crate) fn batched_bytes(&self) -> usize {
+        batch::batched_bytes(self.bytes, self.parts.len())
+    }
+
+    /// Returns the index of its topic, if it is a publisher's envelope whose records have numbers.
+    pub(crate) fn topic_index(&self) -> Option<u32> {
+        numbered::place_of(self.parts.get(0)?).map(|place| place.topic)
+    }
+
+    /// Returns whether the record is larger than `bytes_max` (0: no limit), or has more frames than any
+    /// record may have.
+    pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
+        self.is_truncated || (bytes_max != 0 && self.bytes > bytes_max)
+    }
+}
 
 /// The remainder of a batch.
 #[derive(Debug, Clone, Copy, Default)]

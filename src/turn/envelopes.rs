@@ -8,12 +8,16 @@
 //! It stops in front of a gap, a
 //! duplicate, an unwanted topic, and any other frame, which are all left to `published.rs`.
 //!
+//! Under `keep_latest`, the same envelopes are copied to their places in the feed instead.
+//!
 //! A handler can pause, drain or close the subscriber, remove a filter, or panic. So each record is checked against the
 //! present state, and is out of the link's input before its handler runs.
 
 use super::events::ToHost;
-use crate::fanout::{Batch, Feed, RunIx, Settings, Subscription, sure};
-use crate::io::{Received, SocketId};
+use crate::fanout::{Action, Batch, Feed, Place as Slot, RunIx, Settings, Subscription, sure};
+use crate::io::{Received, Records, SocketId};
+use crate::protocol::fanout::feeds::feed_of;
+use crate::protocol::fanout::subscribing;
 use crate::protocol::receiving::intake::step_done;
 use crate::rotation::Load;
 use crate::state::Core;
@@ -22,6 +26,10 @@ use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::agreement::Format;
 use crate::wire::numbered::{Place, STATUS_TOPIC, Single, Source, TOPIC_BYTES_MAX};
 use crate::wire::zmtp;
+
+/// The most envelopes, and the largest record, of one step under `keep_latest`. With less, the clock would be read more often. With more, a
+/// step would overrun a small budget.
+const CONFLATED_MAX: (usize, u64) = (32, 1 << 10);
 
 /// What stays the same for all envelopes of a connection.
 struct FastPath {
@@ -78,6 +86,45 @@ pub(super) fn deliver(
         core.rotation.charge_run(account, run);
         step_done(core);
     }
+}
+
+/// Keeps the envelopes at the beginning of `input` as the newest of their topics, for one step, or until the feed must deliver. `input` is
+/// from `Io::share_input`. Returns whether another step may follow.
+#[inline(never)]
+pub(super) fn conflate(
+    core: &mut Core,
+    socket: SocketId,
+    index: ConnectionIx,
+    input: &mut &[u8],
+    spares: &mut Records,
+) -> bool {
+    let Some(connection) = sure(core.table.get(index)) else { return false };
+    let path = FastPath::of(connection, core.topologies.subscribing(connection.topology), socket);
+    let Some(path) = path.filter(|_| !core.is_in_the_way()) else { return false };
+    let (now, mut skipped) = (core.watch.moment().now, 0);
+    let keep_next = |_| {
+        let before = *input;
+        let (topic, Single { place, .. }) = path.take_next(core, input, CONFLATED_MAX.1)?;
+        let (frames @ [_, envelope], rest) = zmtp::split_pair(before)?;
+        let conflation = sure(feed_of(&mut core.table, index)?.conflation())?;
+        // The record is the one that its topic has expected, so it is no copy.
+        let (slot, replaced) = conflation.add(topic, (1, topic.len() + envelope.len()), |_| false, now);
+        let slot = match slot {
+            Slot::Older(older) => older,
+            Slot::Vacant(vacant) => {
+                *vacant = spares.take_spare();
+                vacant
+            }
+            Slot::None => return None,
+        };
+        let number = place.map_or(Batch::UNNUMBERED, |place| place.first + 1);
+        slot.copy_single(&before[..before.len() - rest.len()], frames, number, core.io.pool());
+        skipped += replaced;
+        (conflation.advance(now) == Action::Read).then_some(())
+    };
+    let may_go_on = (0..CONFLATED_MAX.0).try_for_each(keep_next).is_some();
+    subscribing::count_skipped(core, path.topology, skipped);
+    may_go_on
 }
 
 impl FastPath {

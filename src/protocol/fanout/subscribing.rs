@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::feeds::{count_gap, learn_format, with_feed};
 use super::{draining, standby, undelivered};
-use crate::fanout::{Batch, Fault, Feed, Frame, FrameKind, Place, PublisherInfo, Settings, Step, sure};
+use crate::fanout::{
+    Batch, Fault, Feed, Frame, FrameKind, Place, PublisherInfo, Record, Settings, Step, sure,
+};
 use crate::io::{Inbound, Received, Records};
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::pressure;
@@ -204,13 +206,14 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
         while walk.go_on() {}
         read.inbound.keep(walk.rest());
     }
-    let topic = read.inbound.content().head;
+    let Received { head: topic, bytes, .. } = read.inbound.content();
     if !sure(core.topologies.subscribing(topology)).is_some_and(|it| it.filters().fit(topic)) {
         core.stats.counters.unsubscribed += u64::from(records);
         return;
     }
     let Some(conflation) = sure(feed.as_mut().and_then(|feed| feed.conflation())) else { return };
-    let (place, skipped) = conflation.add(topic, &read.inbound, records, core.watch.moment().now);
+    let is_copy_of = |older: &Inbound| read.inbound.has_number_of(older);
+    let (place, skipped) = conflation.add(topic, (records, bytes), is_copy_of, core.watch.moment().now);
     match place {
         Place::Older(older) => read.exchange(older, core.io.pool()),
         Place::Vacant(slot) => *slot = read.take(core.io.pool()),
@@ -233,7 +236,7 @@ pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[
     }
 }
 
-fn count_skipped(core: &mut Core, topology: TopologyIx, records: u64) {
+pub(crate) fn count_skipped(core: &mut Core, topology: TopologyIx, records: u64) {
     let totals = &mut core.topologies.get_mut(topology).totals;
     totals.skipped_records = totals.skipped_records.saturating_add(records);
     core.stats.counters.published_skipped = core.stats.counters.published_skipped.saturating_add(records);

@@ -13,6 +13,7 @@ use crate::protocol::receiving::intake::{self, load_of, step_done};
 use crate::rotation::Offer;
 use crate::state::Core;
 use crate::state::table::Table;
+use crate::turn::envelopes;
 use crate::turn::receive::before_record;
 
 impl Share<'_, '_> {
@@ -38,7 +39,10 @@ impl Share<'_, '_> {
                 core.rotation.passed_over();
             } else {
                 match core.io.receive(self.socket, &mut self.records.inbound) {
-                    Reading::Record => self.conflate_frame(core),
+                    Reading::Record => {
+                        self.conflate_frame(core);
+                        self.conflate_buffered(core, &must_stop_reading);
+                    }
                     Reading::Nothing => self.follow_empty_socket(core),
                     other => intake::note_no_record(core, self.socket, other),
                 }
@@ -98,6 +102,24 @@ impl Share<'_, '_> {
         if count > 0 {
             subscribing::keep_latest(core, self.index, self.records, count);
         }
+    }
+
+    /// Takes the fast path for the envelopes that the link has buffered behind the frame that was just kept.
+    fn conflate_buffered(&mut self, core: &mut Core, must_stop_reading: &impl Fn(&Core) -> bool) {
+        let now = core.watch.moment().now;
+        let is_reading = self.conflation(&mut core.table).is_some_and(|it| it.advance(now) == Action::Read);
+        let Some((buffer, unread)) = is_reading.then(|| core.io.share_input(self.socket)).flatten() else {
+            return;
+        };
+        let mut input = &buffer[unread];
+        while envelopes::conflate(core, self.socket, self.index, &mut input, self.records) {
+            step_done(core);
+            if !core.rotation.may_read() || must_stop_reading(core) {
+                break;
+            }
+            core.rotation.note_uncharged_step();
+        }
+        core.io.pool().give_back_read(buffer);
     }
 
     /// Delivers the record that has waited longest under `keep_latest`.

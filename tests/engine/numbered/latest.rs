@@ -46,6 +46,23 @@ fn a_subscriber_skips_to_the_newest_record_of_each_topic_and_reports_the_others(
 }
 
 #[test]
+fn the_newest_record_of_each_topic_is_whole_whatever_the_sizes_of_those_that_it_has_replaced() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true).keep_latest());
+    let (mut dice, mut newest) = (Dice(7), [const { String::new() }; 10]);
+    for number in 0..200 {
+        let most = dice.pick(&[3, 3, 100, 100, 1_500]).unwrap();
+        newest[number % 10] = format!("{number}{}", "x".repeat(dice.index(most)));
+        publish(&mut source, &format!("t{}", number % 10), &newest[number % 10]);
+    }
+    source.flush();
+    arrive();
+    let lines = (0..)
+        .zip(newest)
+        .flat_map(|(topic, text)| [format!("t{topic} missed 19"), format!("t{topic}={text}")]);
+    hear(&mut sink, &Vec::from_iter(lines).iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+#[test]
 fn with_more_topics_than_its_bound_a_subscriber_loses_none() {
     let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().with_queue(8, 1));
     let lines: Vec<_> = (0..100).map(|number| format!("t{number}=x")).collect();

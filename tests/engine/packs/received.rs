@@ -434,6 +434,7 @@ fn each_admission_announces_the_largest_pack() {
             &[3, 0, 0, 0, 0],
             &[5, 0, 0, 0, 0],
             &[8, 0, 0, 0, 0],
+            &[9, 0, 0, 0, 0],
         ]
         .concat()
     };
