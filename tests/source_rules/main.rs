@@ -26,7 +26,7 @@ const ORDER: [(&str, &str); 12] = [
     ),
     (
         "src/io",
-        "error backlog frame anchor medium socket system platform retries poller parts framed inbound records ipc rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport publishing steps",
+        "error backlog frame anchor medium socket system platform retries poller parts framed walk inbound records ipc rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport publishing steps",
     ),
     (
         "src/state",
@@ -51,7 +51,7 @@ const ORDER: [(&str, &str); 12] = [
     ("src/protocol/receiving", "acks out_of_memory records pieces intake ahead"),
     (
         "src/protocol/session",
-        "input output closing calls draining frames opening dialling displacing handshake securing accepting scan timers",
+        "input output broadcast closing calls draining frames opening dialling displacing handshake securing accepting scan timers",
     ),
     (
         "src/registration",

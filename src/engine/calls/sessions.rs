@@ -28,6 +28,9 @@ calls!(
     /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
     /// passed over, and its [`Writable`](crate::SessionEvent::Writable) tells the host that it has missed a packet.
     ///
+    /// A session's first broadcast after a turn is written at once. Further small ones
+    /// [share a write](crate::manual::loop#a-frame-loop) at the next turn, `wait` or `flush`.
+    ///
     /// # Errors
     ///
     /// `Packet` of [`SendError`], and `TooLarge` if no session takes the size. Nothing was sent then.

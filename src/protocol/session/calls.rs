@@ -14,8 +14,9 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-pub(crate) use super::output::Earlier;
-use super::output::{self, SharedPush};
+pub(crate) use super::broadcast::Earlier;
+use super::broadcast::{self, SharedPush};
+use super::output;
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
@@ -110,7 +111,7 @@ fn push_shared(
         // The push can bypass the queue only if the ping has left it.
         shared.flush(core, key);
     }
-    output::write_through(core, key, shared, earlier);
+    broadcast::send(core, key, shared, earlier);
     Ok(())
 }
 

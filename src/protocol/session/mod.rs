@@ -14,6 +14,7 @@
 //! | ending | `closing`, `draining`, `scan` (many links at once) |
 
 pub(crate) mod accepting;
+mod broadcast;
 pub(crate) mod calls;
 pub(crate) mod closing;
 mod dialling;

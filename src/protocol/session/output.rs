@@ -3,9 +3,8 @@
 //! # Writing
 //!
 //! Most frames are [appended](append) to the queue, and the link joins the *flush list*, so that several frames share
-//! one system call. Broadcasts and replaceable pushes are [written through](write_through) instead: they are encoded
-//! once, and only what the socket does not take is copied. Bytes bypass a queue only if it is empty, which keeps their
-//! order. Under a strict turn budget, a [`Quota`] limits what one step writes, and the rest stays on the flush list.
+//! one system call. Broadcasts and replaceable pushes may bypass the queue (`broadcast.rs`).
+//! Under a strict turn budget, a [`Quota`] limits what one step writes, and the rest stays on the flush list.
 //! `begin_pass` marks all entries of that list as old, which leaves them to [`flush_old`].
 //!
 //! # Backpressure
@@ -33,7 +32,7 @@ use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage, Unsent};
-use crate::wire::session::websocket::{self, WebSocket};
+use crate::wire::session::websocket::WebSocket;
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
 /// When this many links have joined the flush list, they are flushed early. Each holds a buffer until then, so a larger
@@ -42,14 +41,6 @@ const UNFLUSHED_MAX: usize = 256;
 /// The limit on unsent bytes in the kernel for a session that uses `push_latest`, unless the host has set one. Those
 /// bytes cannot be replaced, so a larger limit gives a slow client older state. A smaller one needs more writes.
 const LATEST_UNSENT_BYTES: u32 = 16 << 10;
-
-/// What a push does to a queued replaceable push of the same name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Earlier {
-    Stays,
-    /// The new push replaces it, and is itself replaceable.
-    IsReplaced,
-}
 
 /// What the caller of a flush has done with the link's entry on the flush list.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,116 +99,10 @@ fn emit_message(websocket: Option<&mut WebSocket>, kind: Kind, packet: &Packet<'
     websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
 }
 
-/// A push for any number of sessions. It is encoded once, when the first session takes it.
-pub(super) struct SharedPush<'a> {
-    pub(super) packet: &'a Packet<'a>,
-    /// A WebSocket server's message header, followed by the frame.
-    bytes: Vec<u8>,
-    /// The offset of the frame in `bytes`. Sessions without WebSocket are sent only that part.
-    frame_at: usize,
-    /// The buffer for a dialled WebSocket, which must mask each message with a new key.
-    masked: Vec<u8>,
-    /// How much the host's call may write, over all its sessions.
-    quota: Quota,
-}
-
-impl<'a> SharedPush<'a> {
-    pub(super) fn new(packet: &'a Packet<'a>, core: &Core) -> Self {
-        // While older output waits for a strict budget, this call only queues. Otherwise the first sessions of each
-        // broadcast would always go before the others.
-        let quota = if core.sessions.unflushed.is_in_pass() { Quota::NONE } else { core.io.shared.quota() };
-        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new(), quota }
-    }
-
-    /// Returns the push as a link with this framing must send it.
-    fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, pool: &mut Pool) -> &[u8] {
-        if self.bytes.is_empty() {
-            self.bytes = pool.take();
-            websocket::emit_server_header(session::frame_bytes(Kind::Send, self.packet), &mut self.bytes);
-            self.frame_at = self.bytes.len();
-            session::emit(Kind::Send, self.packet, &mut self.bytes);
-        }
-        let frame = &self.bytes[self.frame_at..];
-        match websocket {
-            None => frame,
-            Some(websocket) if websocket.is_client() => {
-                if self.masked.capacity() == 0 {
-                    self.masked = pool.take();
-                }
-                self.masked.clear();
-                websocket.emit(frame.len(), &mut self.masked, |out| out.extend_from_slice(frame));
-                &self.masked
-            }
-            Some(_) => &self.bytes,
-        }
-    }
-
-    /// Writes what waits before the push, if the call may still write.
-    pub(super) fn flush(&self, core: &mut Core, key: Key) {
-        if core.io.shared.allows(self.quota) {
-            flush(core, key);
-        }
-    }
-
-    /// Returns the buffers to the pool. Links that the quota did not cover are flushed after those that already wait.
-    pub(super) fn release(self, core: &mut Core) {
-        if !core.io.shared.allows(self.quota) {
-            core.sessions.unflushed.begin_pass();
-        }
-        for buffer in [self.bytes, self.masked].into_iter().filter(|buffer| buffer.capacity() > 0) {
-            core.io.pool().give_back(buffer);
-        }
-    }
-}
-
-/// Writes a push straight to the socket if the queue is empty and the quota allows, and queues whatever is left. The
-/// caller has checked for room.
-pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earlier: Earlier) {
-    let Sessions { links, groups, .. } = &mut core.sessions;
-    let io = &mut core.io.shared;
-    let Some(link) = links.get_mut(key) else { return };
-    let is_latest = earlier == Earlier::IsReplaced;
-    let name = shared.packet.name();
-    let may_write = io.allows(shared.quota);
-    let payload_bytes = shared.packet.payload().len();
-    let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
-    if is_latest {
-        link.writing.unsent = link.writing.unsent.max(Unsent::ToBeLimited);
-    }
-    let is_next = link.output.is_empty();
-    let is_replacement = is_latest && link.output.find_latest(name).is_some();
-    // `note_payload` records a position at the end of the queue, but a replacement takes the position of the old push.
-    if !is_replacement {
-        link.output.note_payload(payload_bytes);
-    }
-    let written = if is_next && may_write { write(link, Some(frame), io).unwrap_or(0) } else { 0 };
-    link.output.bypass(written);
-    if written == frame.len() {
-        return;
-    }
-    // A frame that is partly written can no longer be replaced.
-    if !is_latest || written > 0 {
-        link.output.tail(&mut io.pool).extend_from_slice(&frame[written..]);
-    } else if let Some(old) = link.output.find_latest(name) {
-        link.output.replace_latest(old.index, frame, &mut io.pool);
-        groups[link.group.index()].totals.replaced += 1;
-    } else {
-        link.output.append_latest(name, frame, &mut io.pool);
-    }
-    if !is_next {
-        charge(&mut core.sessions, key);
-    } else if may_write {
-        // The write fell short. A flush finds out whether the socket is full or broken, and records that.
-        flush(core, key);
-    } else {
-        flush_soon(&mut core.sessions, key);
-    }
-}
-
 /// Writes `frame`, or else the front of the queue, up to the bytes of one step. Returns how many bytes the socket has
 /// taken, or `None` if the connection has ended.
 #[inline]
-fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
+pub(super) fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.writing.unsent == Unsent::ToBeLimited {
         link.writing.unsent = Unsent::Limited;
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
@@ -370,7 +255,7 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 /// Joining the flush list does not call this. A queue is first charged when its socket is full, or when it grows by a
 /// shared push or under a strict budget. So a single frame that only waits for its flush is not counted.
 #[inline(never)]
-fn charge(sessions: &mut Sessions, key: Key) {
+pub(super) fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
     let memory = if link.writing.full_since.is_some() || link.writing.is_unflushed {
         link.output.memory() as u64

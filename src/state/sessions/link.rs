@@ -188,6 +188,8 @@ pub(crate) struct Writing {
     /// not caused the shortage, so it may draw on [`Limits::queue_reserve`].
     pub(crate) may_use_reserve: bool,
     pub(crate) unsent: Unsent,
+    /// The value of `Sessions::turns_ended` at the link's last broadcast.
+    pub(crate) broadcast_in: Option<u32>,
 }
 
 /// How a link has come about. Accepted links are numbered in their order.

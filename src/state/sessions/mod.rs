@@ -52,6 +52,8 @@ pub(crate) struct Sessions {
     pub(crate) closing: usize,
     /// How many links were accepted so far.
     pub(crate) accepted: u64,
+    /// Tells the frames of the host apart. It wraps around.
+    pub(crate) turns_ended: u32,
     /// Tags the ids and tokens of sessions. It differs from the number that tags those of service peers, so the two
     /// kinds are never confused.
     pub(crate) engine: EngineNumber,
@@ -91,6 +93,7 @@ impl Sessions {
             links: Slots::new(),
             closing: 0,
             accepted: 0,
+            turns_ended: 0,
             engine,
             requests: pending_set.track(
                 &[Task::SessionTimeOuts],

@@ -2,6 +2,7 @@
 
 mod allocations;
 mod backpressure;
+mod broadcasts;
 pub(crate) mod client;
 mod contract;
 mod dialler;
