@@ -65,7 +65,7 @@ use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
 use self::retained::Retained;
 pub(crate) use self::staging::Record;
-use self::staging::{Form, STAGING_BYTES_MAX, Staging};
+use self::staging::{DOUBLINGS_MAX, Form, STAGING_BYTES_MAX, Staging};
 use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
 use super::handshake::PeerInfo;
@@ -171,6 +171,8 @@ pub(in crate::io) struct Publisher {
     /// a burst of half its bound, so what is staged by then must fit into the other half.
     staged_messages_max: usize,
     staged_bytes_max: usize,
+    /// How often both limits may double, and still keep that promise.
+    doublings_max: u32,
     filters_max: usize,
     subscribers_max: usize,
     keeps_latest: bool,
@@ -212,6 +214,7 @@ impl Publisher {
         };
         // The overhead of the staged messages may take a quarter of the bound, and so may their bytes.
         let quarter = bound.weight_max() / 4;
+        let room = (quarter / STAGING_BYTES_MAX).min(quarter / weigh(STAGING_MESSAGES_MAX, 0));
         Some(Self {
             channel,
             overflow_hint: Hint::default(),
@@ -231,6 +234,7 @@ impl Publisher {
             replays: VecDeque::new(),
             staged_messages_max: STAGING_MESSAGES_MAX.min(quarter / weigh(1, 0)),
             staged_bytes_max: STAGING_BYTES_MAX.min(quarter),
+            doublings_max: room.checked_ilog2().map_or(0, |most| most.min(DOUBLINGS_MAX)),
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest,

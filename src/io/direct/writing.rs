@@ -34,7 +34,7 @@ impl Direct {
             publisher.is_listed = true;
             self.unflushed.push(key);
         }
-        if publisher.is_staging_full() {
+        if publisher.is_staging_full(shared) {
             publisher.empty_staging(shared, &mut self.links);
             if publisher.needs_step() {
                 self.schedule(key);

@@ -61,6 +61,36 @@ fn flood(source: &mut Node, records: usize, bytes: usize) -> usize {
 }
 
 #[test]
+fn subscribers_with_a_topic_each_share_few_writes_and_get_all_their_records_in_order() {
+    const TOPICS: u32 = 40;
+    transport::pin(Transport::Direct);
+    transport::without_strict_budget("one step could not write so much");
+    let mut source = node();
+    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher()).unwrap()).unwrap();
+    let subscribe = |topic: u32| {
+        let (mut sink, subscriber) = (node(), Subscriber::new(channel()).filter(&topic.to_be_bytes()));
+        sink.engine.subscribe(subscriber.publisher(at.clone())).unwrap();
+        until(&mut [&mut sink, &mut source], "the publisher", |nodes| !nodes[0].events().is_empty());
+        sink
+    };
+    let mut sinks: Vec<_> = (0..TOPICS).map(subscribe).collect();
+    let mut publish = |numbers: std::ops::Range<u32>| {
+        for number in numbers {
+            let payload = vec![0; (number / TOPICS % 100) as usize];
+            source.engine.publish(&channel(), &(number % TOPICS).to_be_bytes(), &[&payload]).unwrap();
+        }
+    };
+    // These take 100 KiB. With a topic for all, they would have left at 64 KiB.
+    publish(0..1_600);
+    settle(&mut [&mut sinks[0]]);
+    assert!(sinks[0].events().is_empty());
+    publish(1_600..20_000);
+    source.engine.flush();
+    let sizes: Vec<_> = (0..500).map(|record| record % 100).collect();
+    sinks.iter_mut().for_each(|sink| assert_eq!(receive(&mut source, sink, 500), sizes));
+}
+
+#[test]
 fn a_burst_of_50_000_small_records_arrives_in_full() {
     for (topics, bytes) in [(1, 64), (1_000, 64), (1_000, 1_000)] {
         let (mut source, mut sink) = feed(node(), publisher());

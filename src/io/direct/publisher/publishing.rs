@@ -3,11 +3,12 @@
 //! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope,
 //! which needs neither a look-up of the topic nor one of the filters.
 
-use super::staging::{Form, Record};
+use super::staging::{Form, Record, STAGING_BYTES_MAX, WRITE_BYTES_MIN};
 use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
 use crate::fanout::Contents;
 use crate::io::error::Unpublished;
+use crate::io::shared::Shared;
 use crate::io::socket::Status;
 use crate::wire::agreement::Numbering;
 use crate::wire::numbered::{Place, STATUS_TOPIC};
@@ -146,10 +147,41 @@ impl Publisher {
 
     /// Returns whether a staging buffer is full, so that the caller must empty it.
     #[inline]
-    pub(in crate::io::direct) fn is_staging_full(&self) -> bool {
-        self.stagings.iter().any(|it| {
-            it.bytes.len() >= self.staged_bytes_max || it.messages.len() >= self.staged_messages_max
+    pub(in crate::io::direct) fn is_staging_full(&mut self, shared: &mut Shared) -> bool {
+        Form::ALL.into_iter().any(|form| {
+            let it = &self.stagings[form as usize];
+            let is_full = it.bytes.len() >> it.doublings >= self.staged_bytes_max
+                || it.messages.len() >> it.doublings >= self.staged_messages_max;
+            is_full && !self.double_staging(form, shared)
         })
+    }
+
+    /// Doubles the limits of a staging buffer if its subscribers have little in it each, as when they want different topics. Returns
+    /// whether it has. One step of a strict budget could not empty a larger buffer.
+    #[inline(never)]
+    fn double_staging(&mut self, form: Form, shared: &mut Shared) -> bool {
+        let staging = &mut self.stagings[form as usize];
+        if staging.doublings >= self.doublings_max || shared.is_strict() {
+            return false;
+        }
+        let waiting = self.unserved.iter().filter_map(|slot| self.subscribers.get(*slot as usize));
+        let (writes, bytes) =
+            waiting.filter(|it| it.form() == form as usize).fold((0, 0), |(writes, bytes), it| {
+                (
+                    writes + 1,
+                    bytes + it.staged.iter().map(|range| staging.bytes_of(range).len()).sum::<usize>(),
+                )
+            });
+        if bytes >= writes * WRITE_BYTES_MIN {
+            return false;
+        }
+        staging.doublings += 1;
+        // The last message may exceed the limit, and a larger one makes its own room.
+        let capacity = (self.staged_bytes_max << staging.doublings) + 2 * STAGING_BYTES_MAX;
+        if staging.bytes.capacity() < capacity {
+            staging.make_room_for(capacity.saturating_sub(staging.bytes.len()), &mut shared.pool);
+        }
+        true
     }
 
     /// Adds the next message of its staging buffer to each subscriber that wants `topic` in one of the `forms`. Returns

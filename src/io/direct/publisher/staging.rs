@@ -15,6 +15,13 @@ use crate::wire::{batch, zmtp};
 /// calls. With more, its first messages would wait longer, and one step of a strict budget could not write it.
 pub(super) const STAGING_BYTES_MAX: usize = 64 << 10;
 
+/// How often a full staging buffer may double, to 4 MiB. With less, each of 1,000 subscribers with a topic of its own would get fewer
+/// records in a write. With more, the buffer would not fit the processor's caches.
+pub(super) const DOUBLINGS_MAX: u32 = 6;
+/// A full staging buffer doubles while the mean write would be smaller than this. With less, more time would go into system calls. With
+/// more, records would wait longer for little gain.
+pub(super) const WRITE_BYTES_MIN: usize = 4 << 10;
+
 /// How a record is encoded. It is also the index of its staging buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
@@ -105,6 +112,8 @@ pub(super) struct Staging {
     open: Option<Open>,
     /// Whether any message was offered to a queue. If none was, `clear` need not visit the messages.
     has_offered: bool,
+    /// How often its limits have doubled since it was empty.
+    pub(super) doublings: u32,
     /// The index of the last beacon.
     pub(super) beacon: Option<u32>,
     /// The slot of each queue that has dropped messages, with the range of their indexes.
@@ -149,10 +158,10 @@ impl Staging {
         self.messages.push(StagedMessage { offset: self.bytes.len(), contents, stored: None });
     }
 
-    /// Moves the buffer's content to a spare that has room for a large message too. If the buffer grew instead, it would
+    /// Moves the buffer's content to a spare that has room for so many more bytes. If the buffer grew instead, it would
     /// return to the pool in a class from which nobody takes it, and such spares would pile up.
     #[cold]
-    fn make_room_for(&mut self, bytes: usize, pool: &mut Pool) {
+    pub(super) fn make_room_for(&mut self, bytes: usize, pool: &mut Pool) {
         let mut larger = pool.take_exact(self.bytes.len() + bytes);
         larger.extend_from_slice(&self.bytes);
         pool.give_back(mem::replace(&mut self.bytes, larger));
@@ -278,7 +287,7 @@ impl Staging {
         self.messages.clear();
         self.versions.clear();
         self.drops.clear();
-        (self.beacon, self.open) = (None, None);
+        (self.beacon, self.open, self.doublings) = (None, None, 0);
         pool.give_back(mem::take(&mut self.bytes));
     }
 }

@@ -149,7 +149,7 @@ pub(super) fn subscriber(numbering: Numbering) -> PeerInfo {
 
 pub(super) fn publish(publisher: &mut Publisher, shared: &mut Shared, links: &mut Links, record: Record<'_>) {
     publisher.publish(&mut shared.pool, record, false).unwrap();
-    if publisher.is_staging_full() {
+    if publisher.is_staging_full(shared) {
         publisher.empty_staging(shared, links);
     }
 }
