@@ -187,6 +187,12 @@ impl Poller {
         }
     }
 
+    /// Returns whether [`Self::wake`] would make no system call.
+    #[inline]
+    pub(crate) fn wakes_for_free(&self) -> bool {
+        self.awake || !self.is_watched()
+    }
+
     pub(crate) fn waker(&self) -> Waker {
         Waker(Arc::clone(&self.signal))
     }

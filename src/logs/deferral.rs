@@ -11,6 +11,8 @@ use super::guarded;
 
 thread_local! {
     static IS_DEFERRING: Cell<bool> = const { Cell::new(false) };
+    /// Whether `LINES` may have any. Unlike that, it has no destructor, which makes it cheap to read.
+    static HAS_LINES: Cell<bool> = const { Cell::new(false) };
     /// Log lines are rate-limited, so this queue needs no bound of its own.
     static LINES: RefCell<VecDeque<OwnedRecord>> = const { RefCell::new(VecDeque::new()) };
 }
@@ -28,7 +30,9 @@ impl Log for Deferrable {
         // A thread that is ending may have no queue any more.
         let is_queued = IS_DEFERRING.get()
             && LINES.try_with(|lines| lines.borrow_mut().push_back(OwnedRecord::of(record))).is_ok();
-        if !is_queued {
+        if is_queued {
+            HAS_LINES.set(true);
+        } else {
             log::logger().log(record);
         }
     }
@@ -55,13 +59,21 @@ impl Drop for Deferral {
     #[inline]
     fn drop(&mut self) {
         if self.is_outermost {
-            // A line that the logger causes joins the queue, so the logger is not re-entered.
-            while let Ok(Some(line)) = LINES.try_with(|lines| lines.borrow_mut().pop_front()) {
-                line.write();
+            if HAS_LINES.get() {
+                write_lines();
             }
             IS_DEFERRING.set(false);
         }
     }
+}
+
+#[cold]
+fn write_lines() {
+    // A line that the logger causes joins the queue, so the logger is not re-entered.
+    while let Ok(Some(line)) = LINES.try_with(|lines| lines.borrow_mut().pop_front()) {
+        line.write();
+    }
+    HAS_LINES.set(false);
 }
 
 struct OwnedRecord {

@@ -3,7 +3,7 @@
 use std::collections::hash_map::Entry;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -128,7 +128,7 @@ impl Handle {
         timeout: Duration,
     ) -> Result<OwnedParts, RequestError> {
         let request = self.start_request::<false>(to.into(), parts, timeout).await?;
-        Reply { handle: self, request, has_ended: false }.await
+        Reply { handle: self, request, is_new: true, has_ended: false }.await
     }
 
     /// Waits until the engine accepts a request.
@@ -146,8 +146,10 @@ impl Handle {
         poll_fn(move |context| {
             let waited = since.map(|since| since.elapsed());
             if waited.is_none_or(|waited| waited < timeout) || attempt.refusal.is_none() {
-                let sent =
-                    attempt.poll(context, |state| state.request::<TAKES_PIECES>(to, parts, timeout, waited));
+                // The reader of a stream may be another task.
+                let waker = if TAKES_PIECES { Waker::noop() } else { context.waker() }.clone();
+                let sent = attempt
+                    .poll(context, |state| state.request::<TAKES_PIECES>(to, parts, timeout, waited, waker));
                 if sent.is_ready() {
                     return sent.map_err(RequestError::Refused);
                 }
@@ -491,6 +493,8 @@ fn queue_of<T>(address: Address<'_>) -> impl FnOnce(&mut Queues<T>) -> usize {
 struct Reply<'a> {
     handle: &'a Handle,
     request: RequestId,
+    /// Whether the present poll has made the request, and so has left its waker with it.
+    is_new: bool,
     has_ended: bool,
 }
 
@@ -498,6 +502,9 @@ impl Future for Reply<'_> {
     type Output = Result<OwnedParts, RequestError>;
 
     fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if std::mem::take(&mut self.is_new) {
+            return Poll::Pending;
+        }
         let result = ready!(Call::poll(&mut self.handle.lock().host.calls, self.request, context));
         self.has_ended = true;
         Poll::Ready(result)

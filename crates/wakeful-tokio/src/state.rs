@@ -173,7 +173,7 @@ impl State {
             && call(&mut self.engine).is_ok()
     }
 
-    /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
+    /// Makes a request for a future that will await it, and has `waited` for a part of its time-out. Its end wakes `waker`.
     #[inline]
     pub(crate) fn request<const TAKES_PIECES: bool>(
         &mut self,
@@ -181,6 +181,7 @@ impl State {
         parts: &[&[u8]],
         timeout: Duration,
         waited: Option<Duration>,
+        waker: Waker,
     ) -> Result<RequestId, SendError> {
         let left = waited.map_or(timeout, |waited| timeout.saturating_sub(waited));
         let request = if TAKES_PIECES {
@@ -196,7 +197,7 @@ impl State {
         if let Some(waited) = waited {
             note_wait(&mut engine.outbox(), request, waited);
         }
-        host.calls.insert(request, Call::Pending(Waker::noop().clone()));
+        host.calls.insert(request, Call::Pending(waker));
         if host.has_paused() {
             let callee = Source::of_callee(&engine.outbox(), request);
             host.review_pauses(callee, engine);
