@@ -7,6 +7,8 @@
 mod fewest;
 mod weighted;
 
+use std::hint::select_unpredictable;
+
 use self::fewest::Ranking;
 pub(crate) use self::fewest::Reliefs;
 use self::weighted::{Schedule, Turn};
@@ -173,11 +175,22 @@ impl<K: Copy + Ord> Selector<K> {
     /// Returns what `serving` says of the member that owns the key with this hash. It returns `None` for a member that takes no calls.
     #[inline]
     pub(crate) fn owner<T>(&self, key: u64, serving: impl Fn(K) -> Option<T>) -> Option<T> {
+        let owns = |number| serving(number).filter(|_| self.is_weighted(number));
+        // Nearly always the best of all takes calls, and this pass has no branch to mispredict.
+        let (mut best, mut at) = (0, 0);
+        for (each, (hash, _)) in self.hashes.iter().enumerate() {
+            let score = score(key, *hash);
+            (best, at) = select_unpredictable(score >= best, (score, each), (best, at));
+        }
+        owns(self.hashes.get(at)?.1).or_else(|| self.owner_among_all(key, owns))
+    }
+
+    /// Asks each member that beats all owners before it: about 7 of 1,000, if most take calls.
+    #[inline(never)]
+    fn owner_among_all<T>(&self, key: u64, owns: impl Fn(K) -> Option<T>) -> Option<T> {
         let (mut best, mut owner, mut rest) = (0, None, self.hashes.iter());
-        // Few members beat all before them: about 7 of 1,000.
         while let Some(&(hash, number)) = rest.find(|(hash, _)| score(key, *hash) >= best) {
-            let has_weight = self.is_weighted(number);
-            if let Some(member) = serving(number).filter(|_| has_weight) {
+            if let Some(member) = owns(number) {
                 (best, owner) = (score(key, hash), Some(member));
             }
         }
