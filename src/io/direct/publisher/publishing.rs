@@ -3,7 +3,7 @@
 //! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope,
 //! which needs neither a look-up of the topic nor one of the filters.
 
-use super::staging::{Form, Record, STAGING_BYTES_MAX, WRITE_BYTES_MIN};
+use super::staging::{Form, Record, STAGING_BYTES_MAX, Staging, WRITE_BYTES_MIN};
 use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
 use crate::fanout::Contents;
@@ -148,17 +148,27 @@ impl Publisher {
     /// Returns whether a staging buffer is full, so that the caller must empty it.
     #[inline]
     pub(in crate::io::direct) fn is_staging_full(&mut self, shared: &mut Shared) -> bool {
+        // Most buffers never double, and need only the first test.
+        self.stagings.iter().any(|it| self.has_reached_limit(it, 0)) && self.is_doubled_staging_full(shared)
+    }
+
+    #[inline(never)]
+    fn is_doubled_staging_full(&mut self, shared: &mut Shared) -> bool {
         Form::ALL.into_iter().any(|form| {
-            let it = &self.stagings[form as usize];
-            let is_full = it.bytes.len() >> it.doublings >= self.staged_bytes_max
-                || it.messages.len() >> it.doublings >= self.staged_messages_max;
-            is_full && !self.double_staging(form, shared)
+            let staging = &self.stagings[form as usize];
+            self.has_reached_limit(staging, staging.doublings) && !self.double_staging(form, shared)
         })
+    }
+
+    #[inline(always)]
+    fn has_reached_limit(&self, staging: &Staging, doublings: u32) -> bool {
+        staging.bytes.len() >> doublings >= self.staged_bytes_max
+            || staging.messages.len() >> doublings >= self.staged_messages_max
     }
 
     /// Doubles the limits of a staging buffer if its subscribers have little in it each, as when they want different topics. Returns
     /// whether it has. One step of a strict budget could not empty a larger buffer.
-    #[inline(never)]
+    #[cold]
     fn double_staging(&mut self, form: Form, shared: &mut Shared) -> bool {
         let staging = &mut self.stagings[form as usize];
         if staging.doublings >= self.doublings_max || shared.is_strict() {
