@@ -187,6 +187,10 @@ impl Pacing {
         }
     }
 
+    pub(crate) fn is_refilling(&self) -> bool {
+        self.refill.is_some()
+    }
+
     fn is_backlog_shrinking(&self) -> bool {
         self.backlog.as_ref().is_some_and(|backlog| backlog.is_shrinking)
     }

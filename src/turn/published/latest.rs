@@ -106,9 +106,13 @@ impl Share<'_, '_> {
 
     /// Takes the fast path for the envelopes that the link has buffered behind the frame that was just kept.
     fn conflate_buffered(&mut self, core: &mut Core, must_stop_reading: &impl Fn(&Core) -> bool) {
-        let now = core.watch.moment().now;
-        let is_reading = self.conflation(&mut core.table).is_some_and(|it| it.advance(now) == Action::Read);
-        let Some((buffer, unread)) = is_reading.then(|| core.io.share_input(self.socket)).flatten() else {
+        let (now, is_strict) = (core.watch.moment().now, core.config.strict_budget);
+        // A strict budget reads the clock after each record. In a refill, faster reading would leave the publisher less time to replace
+        // the stale records before the socket is empty.
+        let may_hurry = self
+            .conflation(&mut core.table)
+            .is_some_and(|it| !is_strict && !it.pacing().is_refilling() && it.advance(now) == Action::Read);
+        let Some((buffer, unread)) = may_hurry.then(|| core.io.share_input(self.socket)).flatten() else {
             return;
         };
         let mut input = &buffer[unread];
