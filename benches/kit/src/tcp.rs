@@ -79,9 +79,10 @@ impl Library for Tcp {
         let (mut stream, mut buffer) = (without_delay(TcpStream::connect(endpoint).unwrap()), Vec::new());
         let batch = if job.traffic == Traffic::Singles { 1 } else { job.batch() };
         let (record, _) = source.burst();
-        while stream.write_all(&buffer).is_ok() {
+        // A record that travels alone needs no copy.
+        while stream.write_all(if batch == 1 { record } else { &buffer }).is_ok() {
             buffer.clear();
-            (0..batch).for_each(|_| buffer.extend_from_slice(record));
+            (0..batch).filter(|_| batch > 1).for_each(|_| buffer.extend_from_slice(record));
         }
     }
 
