@@ -38,6 +38,11 @@ impl<T: Copy + Ord> TimerHeap<T> {
         self.heap.first().copied()
     }
 
+    /// Returns the earliest time but one.
+    pub(crate) fn second(&self) -> Option<T> {
+        self.heap.iter().skip(1).take(2).map(|(at, _)| *at).min()
+    }
+
     pub(crate) fn get(&self, index: u32) -> Option<T> {
         self.heap.get(*self.places.get(index as usize)? as usize).map(|(at, _)| *at)
     }

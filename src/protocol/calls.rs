@@ -19,7 +19,6 @@ mod burst;
 mod joining;
 mod sizes;
 
-use std::cell::Cell;
 use std::time::Duration;
 
 pub(super) use self::sizes::{check_addressable, check_memory, check_parts, check_size, size};
@@ -436,17 +435,7 @@ fn select(
     let Core { topologies, table, loopback, config, requests, .. } = core;
     let is_request = kind == CallKind::Request;
     let has_room = |member: &Connection| has_room(member, batched_for(member), loopback, config);
-    let allows_trial = Cell::new(false);
-    let takes_call = |member: &Connection| {
-        let is_free = !is_request || member.has_free_place(requests);
-        allows_trial.update(|allows| allows || !is_free && member.has_place(requests));
-        is_free && has_room(member)
-    };
-    let mut destination = selection::select(topologies, table, requests, (to, is_request), takes_call)?;
-    if matches!(destination, Destination::Full(_)) && allows_trial.get() {
-        let takes_trial = |member: &Connection| member.has_place(requests) && has_room(member);
-        destination = selection::select(topologies, table, requests, (to, is_request), takes_trial)?;
-    }
+    let destination = selection::select(topologies, table, requests, (to, is_request), has_room)?;
     match destination {
         Destination::Connection(connection) => {
             if let Some((channel, key)) = to.keyed() {
@@ -478,9 +467,12 @@ fn refuse_channel_call(
     connection.sent.queue_full += 1;
     let topology = connection.topology;
     let needs_place = kind == CallKind::Request && connection.calls.places.is_some();
-    writable::note_refused(core, topology, channel, |_| {
-        if needs_place { Obstacle::AllBusy } else { Obstacle::AllFull }
-    });
+    writable::note_refused(
+        core,
+        topology,
+        channel,
+        if needs_place { Obstacle::AllBusy } else { Obstacle::AllFull },
+    );
     SendError::WouldBlock
 }
 
@@ -500,11 +492,13 @@ fn keep_key_order(
         return Ok(());
     }
     let calls = handovers.entry(channel.clone()).or_default();
-    calls.follow(|| selection::serving(end, table, channel));
-    let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
+    let members = selection::serving(end, table, channel);
+    let Err(from) = calls.admit(fnv1a(key), owner, members, |it| handover::is_finished(table, requests, it))
+    else {
         return Ok(());
     };
-    writable::note_refused(core, topology, channel, |members| Obstacle::Moved { from, members });
+    let members = selection::digest(end, table, channel);
+    writable::note_refused(core, topology, channel, Obstacle::Moved { from, members });
     Err(SendError::WouldBlock)
 }
 
@@ -517,7 +511,8 @@ fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, erro
     }
     let Some((channel, _)) = to.keyed() else { return };
     let Some(&Connection { topology, id: owner, .. }) = core.table.get(index) else { return };
-    writable::note_refused(core, topology, channel, |members| Obstacle::OwnerFull { owner, members });
+    let members = selection::digest(&core.topologies.get(topology).end, &core.table, channel);
+    writable::note_refused(core, topology, channel, Obstacle::OwnerFull { owner, members });
 }
 
 /// Accepts a record for which the caller has found room.

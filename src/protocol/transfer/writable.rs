@@ -65,14 +65,8 @@ fn loopback_calls_max(config: &Config) -> usize {
     LOOPBACK_CALLS_PER_FRAME * usize::from(config.queue_frames_max)
 }
 
-/// Remembers why a call to a channel was refused. `obstacle` is called with the digest of the channel's members.
-pub(crate) fn note_refused(
-    core: &mut Core,
-    topology: TopologyIx,
-    channel: &ChannelName,
-    obstacle: impl FnOnce(u64) -> Obstacle,
-) {
-    let obstacle = obstacle(selection::digest(&core.topologies.get(topology).end, &core.table, channel));
+/// Remembers why a call to a channel was refused.
+pub(crate) fn note_refused(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
     let refused = &mut core.sending.refused;
     match refused.iter_mut().find(|it| it.topology == topology && it.channel == *channel) {
         Some(known) if known.obstacles.contains(&obstacle) => {}
@@ -133,8 +127,8 @@ fn still_blocks(
     digest: &OnceCell<u64>,
     obstacle: Obstacle,
 ) -> bool {
-    let end = &core.topologies.get(topology).end;
-    let table = &core.table;
+    let (topology, table) = (core.topologies.get(topology), &core.table);
+    let end = &topology.end;
     let digest = || *digest.get_or_init(|| selection::digest(end, table, channel));
     match obstacle {
         // A retry would now fail with `ShuttingDown`, which the host must find out.
@@ -142,7 +136,7 @@ fn still_blocks(
         Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
             !is_writable(&core.config, &core.loopback, member)
         }),
-        Obstacle::AllBusy => selection::are_all(end, table, channel, |member| {
+        Obstacle::AllBusy => selection::are_all_busy(topology, table, channel, |member| {
             !(member.has_place(&core.requests) && is_writable(&core.config, &core.loopback, member))
         }),
         Obstacle::OwnerFull { owner, members } => {

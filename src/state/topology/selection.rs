@@ -2,7 +2,7 @@
 
 use super::members::Nodes;
 use super::routing::{Balancing, Destination, Fitness, Selection, Target};
-use super::selector::{self, Loads, Reliefs, Selector, mix};
+use super::selector::{self, FULL, Loads, Reliefs, Selector, mix};
 use super::{Topologies, Topology, TopologyEnd};
 use crate::error::{NoRoute, SendError};
 use crate::name::{ChannelName, Generation, MeshName, Rid};
@@ -14,8 +14,11 @@ use crate::state::ids::{ConnectionIx, IntentIx, MemberIx};
 use crate::state::peer::{ConnectionId, Evidence};
 use crate::state::table::Table;
 
+/// What is added to the load of a member that takes a request only as a trial, so that all free places go first.
+const TRIAL: u64 = 1 << 62;
+
 /// Returns where a call goes, or an error if this engine has no such client or node. A call by channel passes
-/// over the members for which `has_room` is false.
+/// over the members for which `has_room` is false, and a request over those without a place.
 pub(crate) fn select(
     topologies: &mut Topologies,
     table: &Table,
@@ -49,22 +52,43 @@ pub(crate) fn select(
     if let Some(owner) = to.keyed().and_then(|(_, key)| owner(&topology.end, table, channel, fnv1a(key))) {
         return Ok(Destination::Connection(owner.id.index()));
     }
-    let pick = |topology: &mut Topology, may_have_missed: bool| {
+    let counts = topology.policy.balancing == Balancing::FewestPending;
+    let by_load = counts || is_request && topology.policy.requests_per_member_max.is_some();
+    let pick = |topology: &mut Topology, by_load: bool, may_have_missed: bool| {
         let is_fit = |member: &Connection| (may_have_missed || !member.calls.has_missed) && has_room(member);
-        balance(topology, (table, requests), (channel, is_request), is_fit)
+        let load = |member: &Connection| load(member, requests, is_request, counts);
+        balance(topology, table, (channel, is_request), is_fit, by_load.then_some(load))
     };
-    let first = pick(topology, false);
-    if let Destination::Connection(_) = first {
+    if let first @ Destination::Connection(_) = pick(topology, by_load, false) {
         return Ok(first);
     }
-    let Some(healthiest) = serving(&topology.end, table, channel).min_by_key(|each| each.calls.has_missed)
-    else {
-        return Ok(first);
+    let Some(healthiest) = healthiest(&topology.end, table, channel) else {
+        // The turns find out why no member takes calls.
+        return Ok(pick(topology, false, true));
     };
-    Ok(match healthiest.calls.has_missed.then(|| pick(topology, true)) {
+    Ok(match healthiest.calls.has_missed.then(|| pick(topology, by_load, true)) {
         Some(second @ Destination::Connection(_)) => second,
         _ => Destination::Full(healthiest.id.index()),
     })
+}
+
+/// Returns a member that takes calls, and if possible has missed no probe.
+fn healthiest<'t>(end: &TopologyEnd, table: &'t Table, channel: &ChannelName) -> Option<&'t Connection> {
+    let members = || serving(end, table, channel);
+    members().find(|each| !each.calls.has_missed).or_else(|| members().next())
+}
+
+/// Returns the load by which a member is chosen. Its pending calls are part of that if the host `counts` them.
+#[inline]
+fn load(member: &Connection, requests: &Requests, is_request: bool, counts: bool) -> u64 {
+    let pending = if counts { pending(member, requests, is_request) } else { 0 };
+    if !is_request || member.has_free_place(requests) {
+        pending
+    } else if member.has_place(requests) {
+        TRIAL + pending
+    } else {
+        FULL
+    }
 }
 
 /// The members of a channel, as its selector knows them: a client's servers, or the nodes of a mesh.
@@ -83,6 +107,17 @@ trait Roster: Copy {
     #[inline]
     fn serving(self, table: &Table, number: Self::Number) -> Option<&Connection> {
         table.get(self.connection(table, number).ok()?).filter(|each| takes_work(table, each))
+    }
+
+    /// Returns the connections of those among them that may have a place for a request.
+    fn maybe_free<'t>(
+        self,
+        selector: &Selector<Self::Number>,
+        table: &'t Table,
+        reliefs: &Reliefs,
+    ) -> impl Iterator<Item = &'t Connection> {
+        let numbers = selector.maybe_free(reliefs, move |index| self.number_of(table.get(index)?));
+        numbers.filter_map(move |number| self.serving(table, number))
     }
 }
 
@@ -128,18 +163,21 @@ impl Roster for Nodes<'_> {
 }
 
 /// One call by channel, as a selector needs to know it.
-struct Call<'a, R, F> {
+struct Call<'a, R, F, L> {
     roster: R,
     table: &'a Table,
-    requests: &'a Requests,
     reliefs: &'a Reliefs,
     /// A mesh node's connection to itself, which confirms its messages without a grant.
     loopback: Option<ConnectionIx>,
     is_request: bool,
     is_fit: F,
+    /// `None` if the members take turns.
+    load: Option<L>,
 }
 
-impl<R: Roster, F: Fn(&Connection) -> bool> Loads<R::Number> for Call<'_, R, F> {
+impl<R: Roster, F: Fn(&Connection) -> bool, L: Fn(&Connection) -> u64> Loads<R::Number>
+    for Call<'_, R, F, L>
+{
     fn is_for_request(&self) -> bool {
         self.is_request
     }
@@ -147,7 +185,7 @@ impl<R: Roster, F: Fn(&Connection) -> bool> Loads<R::Number> for Call<'_, R, F> 
     #[inline]
     fn of(&self, number: R::Number) -> Option<u64> {
         let member = self.roster.serving(self.table, number).filter(|it| (self.is_fit)(it))?;
-        Some(pending(member, self.requests, self.is_request))
+        self.load.as_ref().map(|load| load(member))
     }
 
     fn reliefs(&self) -> &Reliefs {
@@ -163,20 +201,19 @@ impl<R: Roster, F: Fn(&Connection) -> bool> Loads<R::Number> for Call<'_, R, F> 
     }
 }
 
-impl<R: Roster, F: Fn(&Connection) -> bool> Call<'_, R, F> {
+impl<R: Roster, F: Fn(&Connection) -> bool, L: Fn(&Connection) -> u64> Call<'_, R, F, L> {
     #[inline]
-    fn pick(&self, selector: &mut Selector<R::Number>, balancing: Balancing) -> Destination {
+    fn pick(&self, selector: &mut Selector<R::Number>) -> Destination {
         let rank = |number| self.roster.rank(number);
-        let mut fewest = None;
-        if balancing == Balancing::FewestPending {
-            fewest = selector.pick_fewest(self, rank);
-            debug_assert_eq!(
-                fewest.and_then(|it| self.of(it)),
-                selector.members().filter_map(|it| self.of(it)).min()
-            );
-        }
-        // If no member has a load, none is fit, and the turns only find out why.
-        match fewest.map_or_else(|| selector.pick_ranked(|it| self.fitness(it), rank), Selection::Member) {
+        let selection = if self.load.is_some() {
+            let fewest = selector.pick_fewest(self, rank);
+            let least = || selector.members().filter_map(|it| self.of(it)).filter(|load| *load < FULL).min();
+            debug_assert_eq!(fewest.and_then(|it| self.of(it)), least());
+            fewest.map_or(Selection::Unavailable, Selection::Member)
+        } else {
+            selector.pick_ranked(|it| self.fitness(it), rank)
+        };
+        match selection {
             Selection::Member(number) => self
                 .roster
                 .connection(self.table, number)
@@ -201,26 +238,25 @@ impl<R: Roster, F: Fn(&Connection) -> bool> Call<'_, R, F> {
     }
 }
 
-/// Picks among the members that take calls and are fit, as the topology's balancing says.
+/// Picks among the members that take calls and are fit: by their `load`, or without one in turn.
 #[inline]
 fn balance(
-    Topology { end, policy, reliefs, .. }: &mut Topology,
-    (table, requests): (&Table, &Requests),
+    Topology { end, reliefs, .. }: &mut Topology,
+    table: &Table,
     (channel, is_request): (&ChannelName, bool),
     is_fit: impl Fn(&Connection) -> bool,
+    load: Option<impl Fn(&Connection) -> u64>,
 ) -> Destination {
     match end {
         TopologyEnd::Client { selector } => {
-            let call = Call { roster: Servers, table, requests, reliefs, loopback: None, is_request, is_fit };
-            call.pick(selector, policy.balancing)
+            Call { roster: Servers, table, reliefs, loopback: None, is_request, is_fit, load }.pick(selector)
         }
         TopologyEnd::Mesh(mesh) => {
             let loopback = Some(mesh.loopback);
             let Some((selector, roster)) = mesh.members.of_channel_mut(channel) else {
                 return Destination::NotFound;
             };
-            Call { roster, table, requests, reliefs, loopback, is_request, is_fit }
-                .pick(selector, policy.balancing)
+            Call { roster, table, reliefs, loopback, is_request, is_fit, load }.pick(selector)
         }
         _ => Destination::NotFound,
     }
@@ -321,6 +357,28 @@ pub(crate) fn are_all(
         .map(|each| (each.calls.has_missed, is_full(each)))
         .min()
         .is_some_and(|(_, is_full)| is_full)
+}
+
+/// Does what [`are_all`] does, for an `is_busy` that is true of each member without a place for a request.
+pub(crate) fn are_all_busy(
+    Topology { end, reliefs, .. }: &Topology,
+    table: &Table,
+    channel: &ChannelName,
+    is_busy: impl Fn(&Connection) -> bool,
+) -> bool {
+    let Some(healthiest) = healthiest(end, table, channel) else { return false };
+    let is_free =
+        |member: &Connection| member.calls.has_missed == healthiest.calls.has_missed && !is_busy(member);
+    let has_free = match end {
+        TopologyEnd::Client { selector } => Servers.maybe_free(selector, table, reliefs).any(is_free),
+        TopologyEnd::Mesh(mesh) => {
+            let members = mesh.members.of_channel(channel);
+            members.is_some_and(|(selector, nodes)| nodes.maybe_free(selector, table, reliefs).any(is_free))
+        }
+        _ => false,
+    };
+    debug_assert_eq!(!has_free, are_all(end, table, channel, &is_busy));
+    !has_free
 }
 
 /// Returns whether one run of a mesh node is ready. That run can be this node itself.

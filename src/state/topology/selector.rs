@@ -10,8 +10,8 @@ mod weighted;
 use std::hint::select_unpredictable;
 
 use self::fewest::Ranking;
-pub(crate) use self::fewest::Reliefs;
-use self::weighted::{Schedule, Turn};
+pub(crate) use self::fewest::{FULL, Reliefs};
+use self::weighted::{Schedule, Turn, VirtualTime};
 use super::routing::{Fitness, Selection};
 use crate::name::{Rid, Weight};
 use crate::rng::{Draws, fnv1a};
@@ -32,11 +32,15 @@ pub(crate) struct Selector<K> {
     hashes: Vec<(u64, K)>,
     /// A random number that decides the first pick, until that is made.
     first_pick: Option<u64>,
-    /// The place of the member that wins a tie. Under equal weights, that is the next in turn.
+    /// The place of the member that wins a tie.
     start: usize,
+    /// The place of the next member in turn, under equal weights.
+    next: usize,
     /// Whether all weights above 0 are equal. The members then take turns, which needs no schedule.
     is_even: bool,
     schedule: Schedule,
+    /// The time of the turns among equal loads.
+    ties: VirtualTime,
     /// The members by their load for a message, and for a request.
     rankings: [Ranking; 2],
 }
@@ -46,6 +50,8 @@ struct Candidate<K> {
     number: K,
     rid_hash: Option<u64>,
     turn: Turn,
+    /// Its turn among equal loads.
+    tie: Turn,
 }
 
 impl<K> Candidate<K> {
@@ -61,8 +67,10 @@ impl<K> Default for Selector<K> {
             hashes: Vec::new(),
             first_pick: None,
             start: 0,
+            next: 0,
             is_even: true,
             schedule: Schedule::default(),
+            ties: VirtualTime::default(),
             rankings: Default::default(),
         }
     }
@@ -79,16 +87,19 @@ impl<K: Copy + Ord> Selector<K> {
         match self.find(number) {
             Ok(at) if self.members[at].weight() == weight => return,
             Ok(at) => {
-                self.schedule.reweigh(&mut self.members[at].turn, weight);
+                self.schedule.time.reweigh(&mut self.members[at].turn, weight);
+                self.ties.reweigh(&mut self.members[at].tie, weight);
                 self.compare_weights();
             }
             Err(at) => {
                 // One comparison is enough, so a long list of new members takes linear time.
                 let first = self.members.iter().map(Candidate::weight).find(|first| *first > 0);
                 self.is_even = first.is_none_or(|first| self.is_even && (weight == 0 || weight == first));
-                self.members
-                    .insert(at, Candidate { number, rid_hash: None, turn: self.schedule.join(weight) });
-                self.start += usize::from(at < self.start);
+                let (turn, tie) = (self.schedule.time.join(weight), self.ties.join(weight));
+                self.members.insert(at, Candidate { number, rid_hash: None, turn, tie });
+                for place in [&mut self.start, &mut self.next] {
+                    *place += usize::from(at < *place);
+                }
             }
         }
         self.note_change();
@@ -118,7 +129,9 @@ impl<K: Copy + Ord> Selector<K> {
         let Ok(at) = self.find(number) else { return false };
         self.forget_hash(at);
         self.members.remove(at);
-        self.start -= usize::from(at < self.start);
+        for place in [&mut self.start, &mut self.next] {
+            *place -= usize::from(at < *place);
+        }
         self.compare_weights();
         self.note_change();
         true
@@ -126,7 +139,9 @@ impl<K: Copy + Ord> Selector<K> {
 
     /// Removes all members for which `is_kept` is false, in one pass.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(K) -> bool) {
-        self.start -= self.members[..self.start].iter().filter(|member| !is_kept(member.number)).count();
+        for place in [&mut self.start, &mut self.next] {
+            *place -= self.members[..*place].iter().filter(|member| !is_kept(member.number)).count();
+        }
         self.members.retain(|member| is_kept(member.number));
         self.hashes.retain(|(_, number)| is_kept(*number));
         self.compare_weights();
@@ -176,12 +191,8 @@ impl<K: Copy + Ord> Selector<K> {
     #[inline]
     pub(crate) fn owner<T>(&self, key: u64, serving: impl Fn(K) -> Option<T>) -> Option<T> {
         let owns = |number| serving(number).filter(|_| self.is_weighted(number));
-        // Nearly always the best of all takes calls, and this pass has no branch to mispredict.
-        let (mut best, mut at) = (0, 0);
-        for (each, (hash, _)) in self.hashes.iter().enumerate() {
-            let score = score(key, *hash);
-            (best, at) = select_unpredictable(score >= best, (score, each), (best, at));
-        }
+        // Nearly always the best of all takes calls.
+        let at = place_of_best(self.hashes.iter().map(|it| it.0), key);
         owns(self.hashes.get(at)?.1).or_else(|| self.owner_among_all(key, owns))
     }
 
@@ -233,28 +244,43 @@ impl<K: Copy + Ord> Selector<K> {
     /// Picks among members of equal weights.
     #[inline]
     fn pick_next(&mut self, is_ready: &mut impl FnMut(K) -> bool) -> Option<K> {
-        let mut at = self.start;
+        let mut at = self.next;
         for _ in 0..self.members.len() {
             at = if at < self.members.len() { at } else { 0 };
             let member = &self.members[at];
             at += 1;
             if member.weight() > 0 && is_ready(member.number) {
-                self.start = at;
+                self.next = at;
                 return Some(member.number);
             }
         }
         None
     }
 
-    /// Picks a member with the least load, and among equals the next in turn. If none is ready, `load` has been asked about each.
+    /// Picks a member with the least load, and among equals the next in turn, unless that load is [`FULL`].
     pub(crate) fn pick_fewest<R: Ord>(&mut self, loads: &impl Loads<K>, rank: impl Fn(K) -> R) -> Option<K> {
         if self.first_pick.is_some() {
             self.draw_start(|number| loads.of(number).is_some(), rank);
         }
         let ranking = &mut self.rankings[usize::from(loads.is_for_request())];
         let at = ranking.first(&self.members, self.start, loads)?;
-        self.schedule.take_out_of_turn(&mut self.members[at].turn);
+        self.ties.take_out_of_turn(&mut self.members[at].tie);
         Some(self.members[at].number)
+    }
+
+    /// Returns all members whose load for a request may be below [`FULL`], and perhaps others. That is cheap while nearly all are full.
+    pub(crate) fn maybe_free(
+        &self,
+        reliefs: &Reliefs,
+        member_on: impl Fn(ConnectionIx) -> Option<K>,
+    ) -> impl Iterator<Item = K> {
+        let doubtful = self.rankings[1].doubtful(&self.members, self.start, reliefs, member_on);
+        let all = doubtful.is_none().then(|| self.members());
+        doubtful
+            .into_iter()
+            .flatten()
+            .filter(|number| self.is_weighted(*number))
+            .chain(all.into_iter().flatten())
     }
 
     #[cfg(test)]
@@ -276,7 +302,10 @@ impl<K: Copy + Ord> Selector<K> {
             left < 0
         });
         self.start = drawn.map_or(0, |(at, _)| at);
-        self.schedule.put_first(&mut self.members[self.start].turn);
+        self.next = self.start;
+        let Candidate { turn, tie, .. } = &mut self.members[self.start];
+        self.schedule.time.put_first(turn);
+        self.ties.put_first(tie);
         self.note_change();
     }
 
@@ -310,6 +339,13 @@ fn find<K: Copy + Ord>(members: &[Candidate<K>], number: K) -> Result<usize, usi
 #[inline]
 pub(crate) fn score(key: u64, rid_hash: u64) -> u64 {
     mix(key ^ rid_hash)
+}
+
+/// Returns which of the hashes of some RIDs has the highest score, and of equals the last. It has no branch to mispredict.
+#[inline]
+pub(super) fn place_of_best(rid_hashes: impl Iterator<Item = u64>, key: u64) -> usize {
+    let scores = rid_hashes.map(|hash| score(key, hash)).enumerate();
+    scores.fold((0, 0), |best, each| select_unpredictable(each.1 >= best.1, each, best)).0
 }
 
 pub(crate) fn rid_hash(rid: &[u8]) -> u64 {

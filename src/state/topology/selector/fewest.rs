@@ -1,4 +1,4 @@
-//! Finds the member with the least load, for `Balancing::FewestPending`.
+//! Finds the member with the least load, for `Balancing::FewestPending` and for the requests of a pool.
 //!
 //! A heap holds a lower bound of each member's load. A load that has risen shows when its member comes to the top, so calls report
 //! nothing. Whatever lowers a load must report a *relief*, and the next pick then reads that load again.
@@ -12,6 +12,9 @@ use crate::state::ids::ConnectionIx;
 /// How many reliefs are kept. A ranking that has missed more reads all loads again. With fewer, it would do so more often, and more take
 /// more memory.
 const RELIEFS_MAX: usize = 1_024;
+
+/// The load of a member that takes no call before a relief. Unlike a parked one, it is not asked meanwhile.
+pub(crate) const FULL: u64 = u64::MAX;
 
 /// The last connections of a topology whose load has fallen. Each channel of a mesh reads them at its own pace.
 #[derive(Debug, Default)]
@@ -52,6 +55,23 @@ impl Ranking {
         self.seen = None;
     }
 
+    /// If the last pick has left at most one member that is neither parked nor [`FULL`], returns those that may take a call now.
+    pub(super) fn doubtful<K: Copy>(
+        &self,
+        members: &[Candidate<K>],
+        start: usize,
+        reliefs: &Reliefs,
+        member_on: impl Fn(ConnectionIx) -> Option<K>,
+    ) -> Option<impl Iterator<Item = K>> {
+        let is_full = self.bounds.second().is_none_or(|(load, _)| load == FULL);
+        let first = self.bounds.first().filter(|((load, _), _)| *load < FULL).map(|(_, rank)| rank);
+        let relieved = reliefs.since(self.seen.filter(|_| is_full)?, members.len())?;
+        let ranks = Ranks { start, count: members.len() };
+        let others =
+            self.parked.iter().copied().chain(first).map(move |rank| members[ranks.place(rank)].number);
+        Some(relieved.filter_map(member_on).chain(others))
+    }
+
     /// Returns the place of the member with the least load, and among equals of the one whose turn ends first.
     pub(super) fn first<K: Copy + Ord>(
         &mut self,
@@ -62,7 +82,7 @@ impl Ranking {
         let ranks = Ranks { start, count: members.len() };
         let key = |rank| {
             let member = &members[ranks.place(rank)];
-            Some((loads.of(member.number)?, member.turn.end()))
+            Some((loads.of(member.number)?, member.tie.end()))
         };
         let reliefs = loads.reliefs();
         if let Some(relieved) = self.seen.and_then(|seen| reliefs.since(seen, members.len())) {
@@ -84,7 +104,7 @@ impl Ranking {
         loop {
             let (bound, rank) = self.bounds.first()?;
             match key(rank) {
-                Some(key) if key == bound => return Some(ranks.place(rank)),
+                Some(key) if key == bound => return (key.0 < FULL).then(|| ranks.place(rank)),
                 Some(key) => self.bounds.set(rank, key),
                 None => {
                     self.bounds.remove(rank);

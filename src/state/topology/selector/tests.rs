@@ -306,6 +306,28 @@ fn the_least_load_is_found_by_asking_few_of_a_thousand_members() {
 }
 
 #[test]
+fn full_members_are_neither_picked_nor_asked_before_their_relief() {
+    let (mut members, mut model) =
+        (members(&[1; 100]), Model { loads: vec![Some(FULL); 100], ..Model::default() });
+    let maybe_free = |members: &Selector<u32>, model: &Model| {
+        Vec::from_iter(members.maybe_free(&model.reliefs, |it| model.member_on(it)))
+    };
+    assert_eq!(maybe_free(&members, &model).len(), 100);
+    assert_eq!(members.pick_fewest(&model, |number| number), None);
+    model.asked.set(0);
+    for member in [7, 93, 7] {
+        assert_eq!(maybe_free(&members, &model), [0; 0]);
+        model.set(member, 0);
+        assert_eq!(maybe_free(&members, &model), [member]);
+        assert_eq!(members.pick_fewest(&model, |number| number), Some(member));
+        model.set(member, FULL);
+        assert_eq!(maybe_free(&members, &model), [member]);
+        assert_eq!(members.pick_fewest(&model, |number| number), None);
+    }
+    assert!(model.asked.get() <= 3 * 4, "{}", model.asked.get());
+}
+
+#[test]
 fn equal_loads_take_turns_by_weight() {
     let (mut members, model) =
         (members(&[3, 1, 0, 2]), Model { loads: vec![Some(0); 4], ..Model::default() });

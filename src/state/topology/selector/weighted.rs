@@ -42,40 +42,19 @@ impl Turn {
     }
 }
 
-/// Members by a time, and then by their ranks, the lowest first.
-type Queue = BinaryHeap<Reverse<(u128, u32)>>;
-
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(super) struct VirtualTime {
     now: u128,
-    /// Whether each member with a weight is in one of the three lists.
-    is_sorted: bool,
-    /// The members whose windows have begun, by their ends.
-    eligible: Queue,
-    /// The other members that take part, by their starts.
-    waiting: Queue,
-    /// The sum of the weights in both queues.
-    weight: u64,
-    /// The ranks of the members that were not ready.
-    parked: Vec<u32>,
 }
 
-impl Default for Schedule {
+impl Default for VirtualTime {
     fn default() -> Self {
         // A window may begin before the present.
-        let now = ONE.into();
-        Self {
-            now,
-            is_sorted: false,
-            eligible: Queue::new(),
-            waiting: Queue::new(),
-            weight: 0,
-            parked: Vec::new(),
-        }
+        Self { now: ONE.into() }
     }
 }
 
-impl Schedule {
+impl VirtualTime {
     /// Returns the first turn of a new member.
     pub(super) fn join(&self, weight: u32) -> Turn {
         let length = if weight == 0 { 0 } else { ONE.div_ceil(weight.into()) };
@@ -102,7 +81,27 @@ impl Schedule {
         self.now = self.now.max(turn.start);
         turn.take();
     }
+}
 
+/// Members by a time, and then by their ranks, the lowest first.
+type Queue = BinaryHeap<Reverse<(u128, u32)>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    pub(super) time: VirtualTime,
+    /// Whether each member with a weight is in one of the three lists.
+    is_sorted: bool,
+    /// The members whose windows have begun, by their ends.
+    eligible: Queue,
+    /// The other members that take part, by their starts.
+    waiting: Queue,
+    /// The sum of the weights in both queues.
+    weight: u64,
+    /// The ranks of the members that were not ready.
+    parked: Vec<u32>,
+}
+
+impl Schedule {
     /// Lets the next pick sort so many members again, without an allocation.
     pub(super) fn forget(&mut self, members: usize) {
         self.is_sorted = false;
@@ -136,7 +135,7 @@ impl Schedule {
         });
         // Until a member is found ready, the time stands still. So a pick without any changes no turn.
         let (rank, after) = loop {
-            let after = self.now + u128::from(ONE.checked_div(self.weight)?);
+            let after = self.time.now + u128::from(ONE.checked_div(self.weight)?);
             while let Some(&Reverse((_, rank))) = self.waiting.peek().filter(|first| first.0.0 < after) {
                 self.waiting.pop();
                 self.eligible.push(Reverse((members[ranks.place(rank)].turn.end(), rank)));
@@ -151,13 +150,13 @@ impl Schedule {
         };
         let Candidate { number, turn, .. } = &mut members[ranks.place(rank)];
         // If no window had begun, the time skips to this one.
-        self.now = after + turn.start.saturating_sub(self.now) * u128::from(turn.start >= after);
+        self.time.now = after + turn.start.saturating_sub(self.time.now) * u128::from(turn.start >= after);
         turn.take();
         self.waiting.push(Reverse((turn.start, rank)));
         let picked = *number;
         // A parked member does not make up for the picks that it misses.
         for &rank in &self.parked {
-            members[ranks.place(rank)].turn.start = self.now;
+            members[ranks.place(rank)].turn.start = self.time.now;
         }
         Some(picked)
     }
@@ -167,8 +166,9 @@ impl Schedule {
     fn park_all<K>(&mut self, members: &mut [Candidate<K>], ranks: Ranks) {
         self.weight = 0;
         for (at, Candidate { turn, .. }) in members.iter_mut().enumerate().filter(|(_, it)| it.weight() > 0) {
-            turn.start =
-                turn.start.clamp(self.now - u128::from(turn.length), self.now + u128::from(turn.length));
+            turn.start = turn
+                .start
+                .clamp(self.time.now - u128::from(turn.length), self.time.now + u128::from(turn.length));
             self.parked.push(ranks.of(at));
         }
     }
