@@ -8,8 +8,16 @@ pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
             8..=16 => ends::<8>(one) == ends(other),
             17..=48 => ends::<16>(one) == ends(other) && middle(one) == middle(other),
             4..8 => ends::<4>(one) == ends(other),
+            // With AVX-512, `memcmp` is very slow on the dangling pointer of an empty string.
+            0 => true,
             _ => one == other,
         }
+}
+
+/// Returns `bytes.starts_with(prefix)`.
+#[inline(always)]
+pub(crate) fn starts_with(bytes: &[u8], prefix: &[u8]) -> bool {
+    bytes.get(..prefix.len()).is_some_and(|front| are_equal(front, prefix))
 }
 
 #[inline]

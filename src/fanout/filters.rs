@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+use crate::collections::bytes::starts_with;
+
 /// Up to this many prefixes are compared one by one, which costs less than a search.
 const FEW: usize = 4;
 
@@ -39,7 +41,7 @@ impl Filters {
     /// Returns the stamp and the length of the oldest prefix with which a topic begins.
     pub(super) fn oldest_match(&self, topic: &[u8]) -> Option<(u64, usize)> {
         if self.0.len() <= FEW {
-            let matching = self.0.iter().filter(|(prefix, _)| topic.starts_with(prefix));
+            let matching = self.0.iter().filter(|(prefix, _)| starts_with(topic, prefix));
             return matching.map(|(prefix, added)| (*added, prefix.len())).min();
         }
         (0..=topic.len()).filter_map(|length| Some((*self.0.get(&topic[..length])?, length))).min()
@@ -49,7 +51,7 @@ impl Filters {
     #[inline]
     pub(crate) fn fit(&self, mut topic: &[u8]) -> bool {
         if self.0.len() <= FEW {
-            return self.iter().any(|prefix| topic.starts_with(prefix));
+            return self.iter().any(|prefix| starts_with(topic, prefix));
         }
         loop {
             // In sorted order, a prefix of the topic stands before the topic, and everything between the two

@@ -1,9 +1,9 @@
 //! The content of a received record, and a cursor over the records of a batch that `wire/batch.rs` has checked.
 
-use super::parts::Parts;
+use super::parts::{Frames, Parts};
 use crate::collections::bytes::are_equal;
 use crate::wire::batch::{self, Batched, Extent, Place, Shape, batched_bytes};
-use crate::wire::numbered;
+use crate::wire::{numbered, zmtp};
 
 /// The content of a record. Each access to a frame costs two calls into ZeroMQ, so the head and the first
 /// part are read once.
@@ -24,6 +24,18 @@ impl<'a> Received<'a> {
     pub(crate) fn batched(record: Batched<'a>) -> Self {
         let bytes = record.head.len() + record.parts.len();
         Self { head: record.head, parts: Parts::batched(&record), bytes, is_truncated: false }
+    }
+
+    /// Returns the message at the beginning of ZMTP's bytes and the bytes behind it, if it is whole and has two frames.
+    #[inline(always)]
+    pub(crate) fn of_pair(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let ([head, first], rest) = zmtp::split_pair(input)?;
+        let parts = Parts {
+            first,
+            count: 1,
+            frames: Frames::Encoded(zmtp::next_frame(&input[..input.len() - rest.len()])?.1),
+        };
+        Some((Self { head, parts, bytes: head.len() + first.len(), is_truncated: false }, rest))
     }
 
     /// Returns the size of the record in a batch, as a full record.

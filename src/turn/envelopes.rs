@@ -1,4 +1,4 @@
-//! The fast path for envelopes of many topics, on the direct transport.
+//! The fast path for envelopes of many topics and for classic records, on the direct transport.
 //!
 //! Only consecutive records of one topic share an envelope, so each quote of a market feed has its own. Such envelopes
 //! are delivered straight from the link's read buffer, behind one that has taken the general path. That one has
@@ -7,6 +7,8 @@
 //! This path takes only the record that its topic expects next, or a wanted one without a number, and decides nothing else.
 //! It stops in front of a gap, a
 //! duplicate, an unwanted topic, and any other frame, which are all left to `published.rs`.
+//!
+//! The records of a classic feed take the same way, if they have one part and are wanted.
 //!
 //! Under `keep_latest`, the same envelopes are copied to their places in the feed instead.
 //!
@@ -25,7 +27,7 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::agreement::Format;
 use crate::wire::numbered::{Place, STATUS_TOPIC, Single, Source, TOPIC_BYTES_MAX};
-use crate::wire::zmtp;
+use crate::wire::{RESERVED_TOPIC, zmtp};
 
 /// The most envelopes, and the largest record, of one step under `keep_latest`. With less, the clock would be read more often. With more, a
 /// step would overrun a small budget.
@@ -44,6 +46,9 @@ struct FastPath {
     bytes_max: usize,
 }
 
+/// A record that was taken from the input: its topic, its sequence number and its content.
+type Taken<'a> = (&'a [u8], u64, Received<'a>);
+
 /// Delivers the envelopes at the beginning of `input`, for as long as they qualify and the share lasts. `input` is from
 /// `Io::peek`.
 #[inline(never)]
@@ -59,6 +64,64 @@ pub(super) fn deliver(
     else {
         return;
     };
+    deliver_runs(
+        core,
+        index,
+        host,
+        #[inline(always)]
+        |core, run_bytes| {
+            let (topic, Single { place, record }) = path.take_next(core, &mut input, run_bytes)?;
+            Some((topic, place.map_or(Batch::UNNUMBERED, |place| place.first + 1), Received::batched(record)))
+        },
+    );
+}
+
+/// Does what [`deliver`] does, behind a record of a classic feed.
+#[inline(never)]
+pub(super) fn deliver_classic(
+    core: &mut Core,
+    socket: SocketId,
+    index: ConnectionIx,
+    mut input: &[u8],
+    host: &mut ToHost<'_>,
+) {
+    deliver_runs(
+        core,
+        index,
+        host,
+        #[inline(always)]
+        |core, run_bytes| {
+            let (record, rest) = Received::of_pair(input)?;
+            let connection = sure(core.table.get(index)).filter(|it| takes_fast_path(it))?;
+            let subscription = sure(core.topologies.subscribing(connection.topology))?;
+            let qualifies = ![&RESERVED_TOPIC[..], &STATUS_TOPIC].contains(&record.head)
+                && !record.exceeds(subscription.settings().bytes_max)
+                && (record.bytes as u64) < run_bytes
+                && subscription.filters().fit(record.head);
+            let message = &input[..input.len() - rest.len()];
+            (qualifies && core.io.consume(socket, message)).then(|| {
+                input = rest;
+                (record.head, Batch::UNNUMBERED, record)
+            })
+        },
+    );
+}
+
+/// A drain must see each frame, to know when the stream is quiet.
+#[inline(always)]
+fn takes_fast_path(connection: &Connection) -> bool {
+    connection.may_deliver() && !connection.feed_is(Feed::is_draining)
+}
+
+/// Delivers the records that `take_next` returns, while the share lasts. That must return none of the size that it is given, or above.
+#[inline(always)]
+fn deliver_runs<'a>(
+    core: &mut Core,
+    index: ConnectionIx,
+    host: &mut ToHost<'_>,
+    mut take_next: impl FnMut(&mut Core, u64) -> Option<Taken<'a>>,
+) {
+    let Some(connection) = sure(core.table.get(index)) else { return };
     let (account, Some(publisher)) = (connection.account, &connection.source().cloned()) else { return };
     let mut qualifies = true;
     while qualifies {
@@ -69,15 +132,12 @@ pub(super) fn deliver(
             && core.rotation.may_read()
             && !core.is_in_the_way()
         {
-            let Some((topic, Single { place, record })) = path.take_next(core, &mut input, limit.bytes)
-            else {
+            let Some((topic, number, Received { parts, bytes, .. })) = take_next(core, limit.bytes) else {
                 qualifies = false;
                 break;
             };
-            let Received { parts, bytes, .. } = Received::batched(record);
             run.records += 1;
             run.bytes += bytes as u64;
-            let number = place.map_or(Batch::UNNUMBERED, |place| place.first + 1);
             host.pass_published(core, (index, publisher), number, topic, parts);
         }
         if run.records == 0 {
@@ -156,9 +216,7 @@ impl FastPath {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope, self.is_awaited)?;
         let connection = sure(core.table.get(self.index))?;
-        // A drain must see each frame, to know when the stream is quiet.
-        let qualifies = connection.may_deliver()
-            && !connection.feed_is(Feed::is_draining)
+        let qualifies = takes_fast_path(connection)
             && name.len() + single.record.parts.len() <= self.bytes_max
             && (single.record.parts.len() as u64) < run_bytes;
         let subscription = sure(core.topologies.subscribing(self.topology)).filter(|_| qualifies)?;

@@ -44,6 +44,7 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx, greets: bool) {
 }
 
 /// What a frame has for the host.
+#[derive(Clone, Copy)]
 pub(crate) enum Published {
     /// The one record of a classic frame.
     Record,

@@ -1,7 +1,8 @@
 //! Messages that follow each other to one target skip most checks. No host may be able to tell.
 
 use wakeful::{
-    ChannelName, Client, ConnectionId, Engine, Outbox, OwnedEvent, Registration, SendError, Server, Target,
+    ChannelName, Client, ConnectionId, Engine, MeshName, Outbox, OwnedEvent, Registration, Rid, SendError,
+    Server, Target,
 };
 use wakeful_testkit::{
     Dice, Node, any, channel, mesh, rid, s, seeded, settle, transport, until, until_ready,
@@ -14,6 +15,9 @@ enum Way {
     Server,
     Client,
     Node,
+    /// These two name the RID instead of the connection.
+    ServerRid,
+    NodeRid,
 }
 
 struct Link {
@@ -22,6 +26,9 @@ struct Link {
     channel: ChannelName,
     /// The target, unless that is the channel.
     peer: Option<ConnectionId>,
+    way: Way,
+    mesh: MeshName,
+    rid: Rid,
 }
 
 impl Link {
@@ -29,7 +36,7 @@ impl Link {
         let deferring = || Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
         let (mut listening, mut dialling, channel) =
             (deferring(), deferring(), name.parse::<ChannelName>().unwrap());
-        if way == Way::Node {
+        if matches!(way, Way::Node | Way::NodeRid) {
             let bound = listening.engine.join(mesh::listening("a")).unwrap().unwrap();
             dialling.engine.join(mesh::plain("b").peer(mesh::application(&bound))).unwrap();
         } else {
@@ -46,11 +53,17 @@ impl Link {
             OwnedEvent::Ready { peer, .. } if way != Way::Channel => Some(peer.connection()),
             _ => None,
         });
-        Self { sender, receiver, channel, peer }
+        let (mesh, rid) = (mesh::mesh(), rid(if way == Way::NodeRid { "a" } else { "server" }));
+        Self { sender, receiver, channel, peer, way, mesh, rid }
     }
 
     fn split(&mut self) -> (&mut Engine, Target<'_>) {
-        (&mut self.sender.engine, self.peer.map_or(Target::Channel(&self.channel), Target::Peer))
+        let to = match self.way {
+            Way::ServerRid => Target::Server(&self.channel, &self.rid),
+            Way::NodeRid => Target::Node(&self.mesh, &self.rid),
+            _ => self.peer.map_or(Target::Channel(&self.channel), Target::Peer),
+        };
+        (&mut self.sender.engine, to)
     }
 
     /// Returns the first `count` messages.
@@ -78,10 +91,11 @@ fn in_parts(message: &[u8], parts: usize) -> Vec<&[u8]> {
 #[test]
 fn a_burst_is_accepted_counted_and_delivered_as_messages_with_receipts_are() {
     let long_name = "n".repeat(200);
-    for (seed, way) in (0..).zip([Way::Channel, Way::Server, Way::Client, Way::Node].repeat(2)) {
+    let ways = [Way::Channel, Way::Server, Way::Client, Way::Node].repeat(2);
+    for (seed, way) in (0..).zip(ways.into_iter().chain([Way::ServerRid, Way::NodeRid])) {
         let mut dice = Dice(seed);
         let name = ["c", "prices", &long_name[..60], &long_name][(seed as usize + seed as usize / 4) % 4];
-        let queue_bytes = [64 << 10, 4 << 20][seed as usize / 4];
+        let queue_bytes = [64 << 10, 4 << 20][seed as usize / 4 % 2];
         let [mut bursting, mut plain] = [(); 2].map(|()| Link::new(way, name, queue_bytes));
         let (mut accepted, mut refusals) = (Vec::new(), 0);
         while refusals < 20 {
@@ -131,7 +145,7 @@ fn any_other_call_ends_a_burst() {
     ];
     for (change, is_shutting_down) in changes {
         for (has_one_outbox, is_to_peer) in [(false, false), (false, true), (true, false), (true, true)] {
-            let Link { mut sender, channel, peer, receiver: _receiver } =
+            let Link { mut sender, channel, peer, receiver: _receiver, .. } =
                 Link::new(Way::Server, channel().as_str(), 1 << 20);
             let (peer, now, engine) = (peer.unwrap(), sender.now, &mut sender.engine);
             let to = if is_to_peer { Target::Peer(peer) } else { Target::Channel(&channel) };
@@ -175,4 +189,25 @@ fn a_burst_takes_no_message_for_another_target() {
     );
     (0..20).for_each(|_| engine.send(to, &[b"after"]).unwrap());
     assert_eq!(link.receive(40), [vec![b"before".to_vec(); 20], vec![b"after".to_vec(); 20]].concat());
+}
+
+#[test]
+fn a_burst_to_an_rid_takes_no_message_for_another_name() {
+    for way in [Way::ServerRid, Way::NodeRid] {
+        let mut link = Link::new(way, "prices", 1 << 20);
+        let (mesh, channel, known) = (link.mesh.clone(), link.channel.clone(), link.rid.clone());
+        let (other_mesh, other_channel, other) =
+            ("other".parse().unwrap(), "other".parse().unwrap(), rid("other"));
+        let (engine, to) = link.split();
+        for astray in [
+            Target::Server(&channel, &other),
+            Target::Server(&other_channel, &known),
+            Target::Node(&mesh, &other),
+            Target::Node(&other_mesh, &known),
+        ] {
+            (0..20).for_each(|_| engine.send(to, &[b"right"]).unwrap());
+            assert!(engine.send(astray, &[b"astray"]).is_err(), "{astray:?}");
+        }
+        assert_eq!(link.receive(80), [b"right"; 80]);
+    }
 }
