@@ -60,7 +60,8 @@ macro_rules! makes_calls {
             /// One-way messages are neither counted nor refused.
             ///
             /// A request counts until the member has replied to it or declined it, or its connection has ended. That holds after a
-            /// time-out or a cancellation too, because the member may still be working, but then for at most 15 s.
+            /// time-out or a cancellation too, because the member may still be working. From 15 s later, its place takes
+            /// [trials](crate::manual::contract#pools).
             #[doc(alias("prefetch", "load-balancing broker", "worker pool"))]
             pub fn requests_per_member_max(mut self, requests: u32) -> Self {
                 self.policy.requests_per_member_max = Some(requests);

@@ -28,8 +28,8 @@ calls!(
     /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
     /// passed over, and its [`Writable`](crate::SessionEvent::Writable) tells the host that it has missed a packet.
     ///
-    /// A session's first broadcast after a turn is written at once. Further small ones
-    /// [share a write](crate::manual::loop#a-frame-loop) at the next turn, `wait` or `flush`.
+    /// With [`deferred_flush`](crate::EngineBuilder::deferred_flush), which is the default, a session's second and further small
+    /// broadcasts between two turns share a write. [A frame loop](crate::manual::loop#a-frame-loop) says when each one leaves.
     ///
     /// # Errors
     ///
