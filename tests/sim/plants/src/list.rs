@@ -615,7 +615,7 @@ pub const PLANTS: &[Plant] = &[
     // A push overtakes the bytes that wait for the socket.
     Plant {
         name: "session-overtakes",
-        file: "protocol/session/output.rs",
+        file: "protocol/session/broadcast.rs",
         text: "let is_next = ",
         by: "let is_next = PLANTED || ",
     },
