@@ -33,7 +33,7 @@ impl Feed {
             settle(&mut publisher, |_, _| {});
             for subscriber in &mut subscribers {
                 settle(subscriber, |event, _| {
-                    ready += usize::from(matches!(event, Event::PublisherReady { .. }))
+                    ready += usize::from(matches!(event, Event::PublisherReady { .. }));
                 });
             }
             assert!(begin.elapsed() < PATIENCE, "only {ready} subscribers are ready in time");

@@ -154,6 +154,7 @@ impl Engine {
         if timeout != Some(Duration::ZERO) {
             self.core.loop_hints.records_left_at = None;
         }
+        self.core.sessions.end_frame();
         if self.core.sending.is_deferred {
             flushing::flush_open(&mut self.core);
             begun = self.core.clock.now();

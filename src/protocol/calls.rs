@@ -579,7 +579,7 @@ fn send_payload(
         lifecycle::transport_lost(core, index);
         return Err(LOST);
     }
-    connection.account(record.payload(), 1, bytes);
+    connection.account(record.payload(), bytes);
     // Without this flush, an open batch at `queue_bytes_max` would refuse the rest of a burst, although it could be
     // sent.
     if connection.queue.is_at_bound() {

@@ -1205,7 +1205,7 @@ wakeful_status wakeful_allow_all_keys(struct wakeful_engine *engine, uint32_t ro
 wakeful_status wakeful_push(struct wakeful_engine *engine, uint64_t session, const struct wakeful_packet *packet);
 
 // Pushes one packet to many sessions, and passes over those that are full or have ended. Gives how many have
-// accepted it, if `accepted` is not null.
+// accepted it, if `accepted` is not null. A frame's second and further small broadcasts leave at the next turn, wait or flush.
 wakeful_status wakeful_push_many(struct wakeful_engine *engine,
                                  const uint64_t *sessions,
                                  size_t session_count,

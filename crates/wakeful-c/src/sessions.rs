@@ -140,7 +140,7 @@ pub unsafe extern "C" fn wakeful_push(
 }
 
 /// Pushes one packet to many sessions, and passes over those that are full or have ended. Gives how many have
-/// accepted it, if `accepted` is not null.
+/// accepted it, if `accepted` is not null. A frame's second and further small broadcasts leave at the next turn, wait or flush.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_push_many(
     engine: Option<&wakeful_engine>,

@@ -323,6 +323,7 @@ calls!(
         self.lend().core.unbudgeted(|core| {
             scan::after_call(core);
             flushing::flush_waiting(core);
+            core.sessions.end_frame();
         });
     }
 

@@ -29,7 +29,7 @@ calls!(
     /// passed over, and its [`Writable`](crate::SessionEvent::Writable) tells the host that it has missed a packet.
     ///
     /// With [`deferred_flush`](crate::EngineBuilder::deferred_flush), which is the default, a session's second and further small
-    /// broadcasts between two turns share a write. [A frame loop](crate::manual::loop#a-frame-loop) says when each one leaves.
+    /// broadcasts of a frame share a write. [A frame loop](crate::manual::loop#a-frame-loop) says when each one leaves.
     ///
     /// # Errors
     ///

@@ -65,7 +65,7 @@ use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
 use self::retained::Retained;
 pub(crate) use self::staging::Record;
-use self::staging::{DOUBLINGS_MAX, Form, STAGING_BYTES_MAX, Staging};
+use self::staging::{Form, SEGMENTS_MAX, STAGING_BYTES_MAX, Staging};
 use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
 use super::handshake::PeerInfo;
@@ -80,8 +80,7 @@ use crate::name::ChannelName;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::agreement::{Format, Numbering, Terms};
 
-/// A staging buffer with this many messages is emptied without waiting for a flush. With more, one step would queue
-/// more for each subscriber.
+/// The most messages in a segment of a staging buffer. With more, one step would queue more for each subscriber.
 const STAGING_MESSAGES_MAX: usize = 1_000;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
@@ -99,6 +98,8 @@ struct Recipient {
     is_adding_filters: bool,
     /// The subscriber's messages in its staging buffer, as ranges of their indexes. Each range is one slice of a write.
     staged: Vec<Range<u32>>,
+    /// The size of those that precede the buffer's last segment.
+    staged_bytes: usize,
     queue: Queue,
     replay: Replay,
     markers: Markers,
@@ -171,8 +172,9 @@ pub(in crate::io) struct Publisher {
     /// a burst of half its bound, so what is staged by then must fit into the other half.
     staged_messages_max: usize,
     staged_bytes_max: usize,
-    /// How often both limits may double, and still keep that promise.
-    doublings_max: u32,
+    /// How many segments of that size keep that promise. Under `keep_latest` there is one, because the buffer's size sets how much the
+    /// kernel may hold.
+    segments_max: usize,
     filters_max: usize,
     subscribers_max: usize,
     keeps_latest: bool,
@@ -234,7 +236,7 @@ impl Publisher {
             replays: VecDeque::new(),
             staged_messages_max: STAGING_MESSAGES_MAX.min(quarter / weigh(1, 0)),
             staged_bytes_max: STAGING_BYTES_MAX.min(quarter),
-            doublings_max: room.checked_ilog2().map_or(0, |most| most.min(DOUBLINGS_MAX)),
+            segments_max: if keeps_latest { 1 } else { room.min(SEGMENTS_MAX) },
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest,
@@ -292,6 +294,7 @@ impl Publisher {
             filters: BTreeMap::new(),
             is_adding_filters: false,
             staged: Vec::new(),
+            staged_bytes: 0,
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),

@@ -80,7 +80,7 @@ pub(crate) fn publish(
             }
         }
     }
-    topology.totals.sent.count(1, bytes);
+    topology.totals.sent.count(bytes);
     Ok(())
 }
 

@@ -1,8 +1,8 @@
 //! Sends one push to many sessions, and the replaceable pushes to one. Such a push is encoded once, and *written through*: only what the
 //! socket does not take is copied. Bytes bypass a queue only if it is empty, which keeps their order.
 //!
-//! A write costs far more than a copy of a small packet. So with deferred flushing, only a session's first broadcast between the ends of
-//! two turns is written through. Further small ones are *gathered* in its queue, and share the next flush.
+//! A write costs far more than a copy of a small packet. So with deferred flushing, only a session's first broadcast in a frame of
+//! the host is written through. Further small ones are *gathered* in its queue, and share the next flush.
 
 use super::output::{charge, flush, flush_soon, write};
 use crate::collections::pool::Pool;
@@ -90,7 +90,7 @@ impl<'a> SharedPush<'a> {
 /// Sends a push to one session. The caller has checked for room.
 #[inline]
 pub(super) fn send(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earlier: Earlier) {
-    let frame = Some(core.sessions.turns_ended);
+    let frame = Some(core.sessions.frame);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let is_further = link.writing.broadcast_in == frame && link.writing.full_since.is_none();
     let is_small = link.output.len() + shared.packet.payload().len() <= GATHERED_BYTES_MAX;
@@ -99,24 +99,29 @@ pub(super) fn send(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earli
         link.writing.broadcast_in = frame;
     }
     if is_further && is_small && may_wait {
-        return place(core, key, shared, earlier, false);
+        // So little is not charged to the listener's budget, or healthy sessions would use up the room of slow ones.
+        let pool = &mut core.io.shared.pool;
+        link.output.note_payload(shared.packet.payload().len());
+        let frame = shared.bytes_for(link.websocket.as_deref_mut(), pool);
+        link.output.tail(pool).extend_from_slice(frame);
+        return flush_soon(&mut core.sessions, key);
     }
     // Otherwise this push would wait behind the gathered ones.
     if is_further && !link.output.is_empty() {
         shared.flush(core, key);
     }
-    let may_write = core.io.shared.allows(shared.quota);
-    place(core, key, shared, earlier, may_write);
+    write_through(core, key, shared, earlier);
 }
 
-/// Writes a push straight to the socket if it `may_write` and the queue is empty, and queues whatever is left.
-#[inline(always)]
-fn place(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earlier: Earlier, may_write: bool) {
+/// Writes a push straight to the socket if the call may still write and the queue is empty, and queues whatever is left.
+#[inline]
+fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earlier: Earlier) {
     let Sessions { links, groups, .. } = &mut core.sessions;
     let io = &mut core.io.shared;
     let Some(link) = links.get_mut(key) else { return };
     let is_latest = earlier == Earlier::IsReplaced;
     let name = shared.packet.name();
+    let may_write = io.allows(shared.quota);
     let payload_bytes = shared.packet.payload().len();
     let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
     if is_latest {

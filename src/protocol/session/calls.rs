@@ -334,7 +334,7 @@ fn send(
                 && !link.output.wants_ping()
                 && bytes <= group.limits.payload_bytes_max as usize =>
         {
-            group.totals.sent.count(1, bytes);
+            group.totals.sent.count(bytes);
             link.output.note_payload(bytes);
         }
         _ => admit_slow_path(core, key, bytes, session::frame_bytes(kind, packet), if_full)?,
@@ -385,7 +385,7 @@ fn admit(sessions: &mut Sessions, key: Key, offer: Offer) -> Result<&SessionLink
         group.totals.sent.queue_full += 1;
         return Err(SendError::WouldBlock);
     }
-    group.totals.sent.count(1, bytes);
+    group.totals.sent.count(bytes);
     Ok(link)
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHo
     // Heartbeats must not keep an idle session open.
     if frame.kind != Kind::Control {
         open.active_at = now;
-        group.totals.received.count(1, frame.packet.payload().len());
+        group.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
         Kind::Control => take_control(core, key, frame.packet.name(), frame.packet.payload()),

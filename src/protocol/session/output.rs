@@ -35,7 +35,7 @@ use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage, Unse
 use crate::wire::session::websocket::WebSocket;
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
-/// When this many links have joined the flush list, they are flushed early. Each holds a buffer until then, so a larger
+/// When this many links have joined the flush list, a `push` flushes them early. Each holds a buffer until then, so a larger
 /// limit would exhaust the pool's spare buffers. With a smaller one, fewer frames share a write.
 const UNFLUSHED_MAX: usize = 256;
 /// The limit on unsent bytes in the kernel for a session that uses `push_latest`, unless the host has set one. Those

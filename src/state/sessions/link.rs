@@ -188,7 +188,7 @@ pub(crate) struct Writing {
     /// not caused the shortage, so it may draw on [`Limits::queue_reserve`].
     pub(crate) may_use_reserve: bool,
     pub(crate) unsent: Unsent,
-    /// The value of `Sessions::turns_ended` at the link's last broadcast.
+    /// The value of `Sessions::frame` at the link's last broadcast.
     pub(crate) broadcast_in: Option<u32>,
 }
 

@@ -52,8 +52,8 @@ pub(crate) struct Sessions {
     pub(crate) closing: usize,
     /// How many links were accepted so far.
     pub(crate) accepted: u64,
-    /// Tells the frames of the host apart. It wraps around.
-    pub(crate) turns_ended: u32,
+    /// Tells the frames of the host apart. A turn, a `wait` and a `flush` each end one. It wraps around.
+    pub(crate) frame: u32,
     /// Tags the ids and tokens of sessions. It differs from the number that tags those of service peers, so the two
     /// kinds are never confused.
     pub(crate) engine: EngineNumber,
@@ -86,6 +86,12 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
+    /// Lets each session's next broadcast leave at once.
+    #[inline]
+    pub(crate) fn end_frame(&mut self) {
+        self.frame = self.frame.wrapping_add(1);
+    }
+
     pub(crate) fn new(config: &Config, pending_set: &PendingSet) -> Self {
         let engine = EngineNumber::next();
         Self {
@@ -93,7 +99,7 @@ impl Sessions {
             links: Slots::new(),
             closing: 0,
             accepted: 0,
-            turns_ended: 0,
+            frame: 0,
             engine,
             requests: pending_set.track(
                 &[Task::SessionTimeOuts],

@@ -20,10 +20,10 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
-    /// Counts records that were accepted for sending.
+    /// Counts a record that was accepted for sending.
     #[inline]
-    pub(crate) fn count(&mut self, records: u32, bytes: usize) {
-        self.records += u64::from(records);
+    pub(crate) fn count(&mut self, bytes: usize) {
+        self.records += 1;
         self.bytes += bytes as u64;
     }
 

@@ -1,7 +1,7 @@
 //! The members of one channel, and which of them gets a call: the next in turn, the least loaded, the owner of a key, or one by its
 //! name. This module knows members by number only, and gets their fitness from the caller.
 //!
-//! No way asks all members, because a channel can have thousands. A member is asked when it would be picked. One that is not ready then is
+//! A channel can have thousands of members, so a member is asked only when it would be picked. One that is not ready then is
 //! *parked*, and asked again at each pick. So nobody has to report that a member has become ready.
 
 mod fewest;

@@ -60,34 +60,61 @@ fn flood(source: &mut Node, records: usize, bytes: usize) -> usize {
     queued(source)
 }
 
-#[test]
-fn subscribers_with_a_topic_each_share_few_writes_and_get_all_their_records_in_order() {
-    const TOPICS: u32 = 40;
+const TOPICS: u32 = 40;
+
+/// Returns a publisher, a subscriber for each of the topics, and one for each further filter.
+fn topic_each(publisher: Publisher, further: &[&[u8]]) -> (Node, Vec<Node>) {
     transport::pin(Transport::Direct);
     transport::without_strict_budget("one step could not write so much");
     let mut source = node();
-    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher()).unwrap()).unwrap();
-    let subscribe = |topic: u32| {
-        let (mut sink, subscriber) = (node(), Subscriber::new(channel()).filter(&topic.to_be_bytes()));
+    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
+    let subscribe = |filter: Vec<u8>| {
+        let (mut sink, subscriber) = (node(), Subscriber::new(channel()).filter(&filter));
         sink.engine.subscribe(subscriber.publisher(at.clone())).unwrap();
         until(&mut [&mut sink, &mut source], "the publisher", |nodes| !nodes[0].events().is_empty());
         sink
     };
-    let mut sinks: Vec<_> = (0..TOPICS).map(subscribe).collect();
-    let mut publish = |numbers: std::ops::Range<u32>| {
-        for number in numbers {
-            let payload = vec![0; (number / TOPICS % 100) as usize];
-            source.engine.publish(&channel(), &(number % TOPICS).to_be_bytes(), &[&payload]).unwrap();
-        }
-    };
-    // These take 100 KiB. With a topic for all, they would have left at 64 KiB.
-    publish(0..1_600);
-    settle(&mut [&mut sinks[0]]);
-    assert!(sinks[0].events().is_empty());
-    publish(1_600..20_000);
+    let own = (0..TOPICS).map(|topic| topic.to_be_bytes().to_vec());
+    let sinks = own.chain(further.iter().map(|filter| filter.to_vec())).map(subscribe).collect();
+    (source, sinks)
+}
+
+/// Publishes on the topics in turn, without a flush. 1,600 records take 100 KiB.
+fn publish_in_turn(source: &mut Node, numbers: std::ops::Range<u32>) {
+    for number in numbers {
+        let payload = vec![0; (number / TOPICS % 100) as usize];
+        source.engine.publish(&channel(), &(number % TOPICS).to_be_bytes(), &[&payload]).unwrap();
+    }
+}
+
+fn has_got_anything(sink: &mut Node) -> bool {
+    settle(&mut [&mut *sink]);
+    !sink.events().is_empty()
+}
+
+#[test]
+fn subscribers_with_a_topic_each_share_few_writes_and_get_all_their_records_in_order() {
+    let (mut source, mut sinks) = topic_each(publisher(), &[]);
+    publish_in_turn(&mut source, 0..1_600);
+    assert!(!has_got_anything(&mut sinks[0]));
+    publish_in_turn(&mut source, 1_600..20_000);
     source.engine.flush();
     let sizes: Vec<_> = (0..500).map(|record| record % 100).collect();
     sinks.iter_mut().for_each(|sink| assert_eq!(receive(&mut source, sink, 500), sizes));
+}
+
+#[test]
+fn a_subscriber_of_all_topics_does_not_wait_for_those_with_a_topic_each() {
+    let (mut source, mut sinks) = topic_each(publisher(), &[b""]);
+    publish_in_turn(&mut source, 0..1_600);
+    assert!(has_got_anything(sinks.last_mut().unwrap()));
+}
+
+#[test]
+fn a_burst_under_keep_latest_leaves_in_small_writes() {
+    let (mut source, mut sinks) = topic_each(publisher().keep_latest(), &[]);
+    publish_in_turn(&mut source, 0..1_600);
+    assert!(has_got_anything(&mut sinks[0]));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! When the broadcasts of one frame leave.
 
+use std::time::Duration;
+
 use wakeful::{Packet, SessionId};
 use wakeful_testkit::{Node, transport, wait_until};
 
@@ -51,6 +53,30 @@ fn the_first_broadcast_to_each_session_leaves_at_once_and_further_ones_with_the_
             gets(&mut one, &[b"second", b"third"]);
         }
     }
+}
+
+#[test]
+fn a_flush_and_a_wait_each_begin_a_frame() {
+    let mut rig = rig(Wire::Tcp, true);
+    let (mut client, id) = rig.join(Wire::Tcp);
+    broadcast(&mut rig, id, b"first");
+    rig.node.engine.flush();
+    broadcast(&mut rig, id, b"flushed");
+    gets(&mut client, &[b"first", b"flushed"]);
+    rig.node.engine.wait(Some(Duration::ZERO)).unwrap();
+    broadcast(&mut rig, id, b"waited");
+    gets(&mut client, &[b"waited"]);
+}
+
+#[test]
+fn gathered_broadcasts_take_nothing_from_the_budget_of_slow_sessions() {
+    let mut rig = rig(Wire::Tcp, true);
+    let (_client, id) = rig.join(Wire::Tcp);
+    for _ in 0..5 {
+        broadcast(&mut rig, id, b"small");
+    }
+    assert!(queued(&rig) > 0);
+    assert_eq!(rig.node.engine.snapshot().session_groups[0].queue_memory, 0);
 }
 
 #[test]

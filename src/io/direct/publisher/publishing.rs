@@ -3,7 +3,7 @@
 //! A record is encoded only in the forms that its subscribers want. Consecutive records of one topic share an envelope,
 //! which needs neither a look-up of the topic nor one of the filters.
 
-use super::staging::{Form, Record, STAGING_BYTES_MAX, Staging, WRITE_BYTES_MIN};
+use super::staging::{Form, Record, Staging, WRITE_BYTES_MIN};
 use super::{Publisher, Recipient};
 use crate::collections::pool::Pool;
 use crate::fanout::Contents;
@@ -148,49 +148,40 @@ impl Publisher {
     /// Returns whether a staging buffer is full, so that the caller must empty it.
     #[inline]
     pub(in crate::io::direct) fn is_staging_full(&mut self, shared: &mut Shared) -> bool {
-        // Most buffers never double, and need only the first test.
-        self.stagings.iter().any(|it| self.has_reached_limit(it, 0)) && self.is_doubled_staging_full(shared)
-    }
-
-    #[inline(never)]
-    fn is_doubled_staging_full(&mut self, shared: &mut Shared) -> bool {
-        Form::ALL.into_iter().any(|form| {
-            let staging = &self.stagings[form as usize];
-            self.has_reached_limit(staging, staging.doublings) && !self.double_staging(form, shared)
-        })
+        self.stagings.iter().any(|it| self.has_full_segment(it)) && !self.add_segments(shared)
     }
 
     #[inline(always)]
-    fn has_reached_limit(&self, staging: &Staging, doublings: u32) -> bool {
-        staging.bytes.len() >> doublings >= self.staged_bytes_max
-            || staging.messages.len() >> doublings >= self.staged_messages_max
+    fn has_full_segment(&self, staging: &Staging) -> bool {
+        staging.bytes.len() - staging.segment.offset >= self.staged_bytes_max
+            || staging.messages.len() - staging.segment.first as usize >= self.staged_messages_max
     }
 
-    /// Doubles the limits of a staging buffer if its subscribers have little in it each, as when they want different topics. Returns
-    /// whether it has. One step of a strict budget could not empty a larger buffer.
-    #[cold]
-    fn double_staging(&mut self, form: Form, shared: &mut Shared) -> bool {
+    /// Gives each full staging buffer a further segment, or returns false. One step of a strict budget could not write more than one.
+    #[inline(never)]
+    fn add_segments(&mut self, shared: &mut Shared) -> bool {
+        Form::ALL.into_iter().all(|form| {
+            !self.has_full_segment(&self.stagings[form as usize])
+                || !shared.is_strict() && self.add_segment(form, &mut shared.pool)
+        })
+    }
+
+    /// Adds a segment if each subscriber has little in the buffer, as when they want different topics. So no subscriber ever gets much
+    /// more than one segment at once.
+    fn add_segment(&mut self, form: Form, pool: &mut Pool) -> bool {
         let staging = &mut self.stagings[form as usize];
-        if staging.doublings >= self.doublings_max || shared.is_strict() {
+        if staging.segment.number + 1 >= self.segments_max {
             return false;
         }
-        let waiting = self.unserved.iter().filter_map(|slot| self.subscribers.get(*slot as usize));
-        let (writes, bytes) =
-            waiting.filter(|it| it.form() == form as usize).fold((0, 0), |(writes, bytes), it| {
-                (
-                    writes + 1,
-                    bytes + it.staged.iter().map(|range| staging.bytes_of(range).len()).sum::<usize>(),
-                )
-            });
-        if bytes >= writes * WRITE_BYTES_MIN {
-            return false;
+        for slot in &self.unserved {
+            let subscriber = self.subscribers.get_mut(*slot as usize);
+            let Some(subscriber) = subscriber.filter(|it| it.form() == form as usize) else { continue };
+            subscriber.staged_bytes += staging.bytes_in_segment(&subscriber.staged);
+            if subscriber.staged_bytes >= WRITE_BYTES_MIN {
+                return false;
+            }
         }
-        staging.doublings += 1;
-        // The last message may exceed the limit, and a larger one makes its own room.
-        let capacity = (self.staged_bytes_max << staging.doublings) + 2 * STAGING_BYTES_MAX;
-        if staging.bytes.capacity() < capacity {
-            staging.make_room_for(capacity.saturating_sub(staging.bytes.len()), &mut shared.pool);
-        }
+        staging.begin_segment(pool);
         true
     }
 
@@ -201,7 +192,9 @@ impl Publisher {
         let mut wanted = [false; 2];
         self.filters.find(topic, |slot| {
             // A departed subscriber still matches until all its filters are removed.
-            let Recipient { link: Some(_), staged, format, .. } = &mut self.subscribers[slot as usize] else {
+            let Recipient { link: Some(_), staged, staged_bytes, format, .. } =
+                &mut self.subscribers[slot as usize]
+            else {
                 return;
             };
             let form = Form::of(*format) as usize;
@@ -216,6 +209,7 @@ impl Publisher {
                 Some(_) => staged.push(index..index + 1),
                 None => {
                     staged.push(index..index + 1);
+                    *staged_bytes = 0;
                     self.unserved.push_back(slot);
                 }
             }

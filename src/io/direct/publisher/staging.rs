@@ -11,14 +11,15 @@ use crate::wire::agreement::Format;
 use crate::wire::numbered::{ENVELOPE_BYTES_MAX, Place, RECORDS_AT, Source};
 use crate::wire::{batch, zmtp};
 
-/// A staging buffer of this size is emptied without waiting for a flush. With less, a burst would take more system
-/// calls. With more, its first messages would wait longer, and one step of a strict budget could not write it.
+/// The size of a *segment* of a staging buffer. When one is full, the buffer is emptied without waiting for a flush, or gets another. With
+/// less, a burst would take more system calls. With more, its first messages would wait longer, and one step of a strict budget could not
+/// write it.
 pub(super) const STAGING_BYTES_MAX: usize = 64 << 10;
 
-/// How often a full staging buffer may double, to 4 MiB. With less, each of 1,000 subscribers with a topic of its own would get fewer
-/// records in a write. With more, the buffer would not fit the processor's caches.
-pub(super) const DOUBLINGS_MAX: u32 = 6;
-/// A full staging buffer doubles while the mean write would be smaller than this. With less, more time would go into system calls. With
+/// The most segments of a staging buffer. With fewer, each of 1,000 subscribers with a topic of its own would get fewer records in a
+/// write. With more, the buffer would not fit the processor's caches.
+pub(super) const SEGMENTS_MAX: usize = 64;
+/// A staging buffer gets no further segment once a subscriber has this much in it. With less, more time would go into system calls. With
 /// more, records would wait longer for little gain.
 pub(super) const WRITE_BYTES_MIN: usize = 4 << 10;
 
@@ -101,6 +102,15 @@ struct Open {
     index: Option<u32>,
 }
 
+#[derive(Default)]
+pub(super) struct Segment {
+    /// How many segments precede it.
+    pub(super) number: usize,
+    /// The index of its first message, and where that begins in [`Staging::bytes`].
+    pub(super) first: u32,
+    pub(super) offset: usize,
+}
+
 /// The messages that were published since all subscribers were last served.
 #[derive(Default)]
 pub(super) struct Staging {
@@ -112,8 +122,8 @@ pub(super) struct Staging {
     open: Option<Open>,
     /// Whether any message was offered to a queue. If none was, `clear` need not visit the messages.
     has_offered: bool,
-    /// How often its limits have doubled since it was empty.
-    pub(super) doublings: u32,
+    /// The segment that is being filled.
+    pub(super) segment: Segment,
     /// The index of the last beacon.
     pub(super) beacon: Option<u32>,
     /// The slot of each queue that has dropped messages, with the range of their indexes.
@@ -161,10 +171,29 @@ impl Staging {
     /// Moves the buffer's content to a spare that has room for so many more bytes. If the buffer grew instead, it would
     /// return to the pool in a class from which nobody takes it, and such spares would pile up.
     #[cold]
-    pub(super) fn make_room_for(&mut self, bytes: usize, pool: &mut Pool) {
+    fn make_room_for(&mut self, bytes: usize, pool: &mut Pool) {
         let mut larger = pool.take_exact(self.bytes.len() + bytes);
         larger.extend_from_slice(&self.bytes);
         pool.give_back(mem::replace(&mut self.bytes, larger));
+    }
+
+    /// Ends the last message, and makes room for a further segment.
+    pub(super) fn begin_segment(&mut self, pool: &mut Pool) {
+        self.close_envelope();
+        let (first, offset) = (self.messages.len() as u32, self.bytes.len());
+        self.segment = Segment { number: self.segment.number + 1, first, offset };
+        // Its last message may exceed the limit, and a larger one makes its own room.
+        let needed = offset + 2 * STAGING_BYTES_MAX;
+        if self.bytes.capacity() < needed {
+            self.make_room_for(needed.next_power_of_two() - offset, pool);
+        }
+    }
+
+    /// Returns how many bytes of these ranges lie in the last segment.
+    pub(super) fn bytes_in_segment(&self, ranges: &[Range<u32>]) -> usize {
+        let first = self.segment.first;
+        let within = ranges.iter().rev().take_while(|range| range.end > first);
+        within.map(|range| self.bytes_of(&(range.start.max(first)..range.end)).len()).sum()
     }
 
     /// Marks the open envelope as awaited.
@@ -287,7 +316,7 @@ impl Staging {
         self.messages.clear();
         self.versions.clear();
         self.drops.clear();
-        (self.beacon, self.open, self.doublings) = (None, None, 0);
+        (self.beacon, self.open, self.segment) = (None, None, Segment::default());
         pool.give_back(mem::take(&mut self.bytes));
     }
 }
