@@ -100,7 +100,9 @@ fn subscribers_with_a_topic_each_share_few_writes_and_get_all_their_records_in_o
     publish_in_turn(&mut source, 1_600..20_000);
     source.engine.flush();
     let sizes: Vec<_> = (0..500).map(|record| record % 100).collect();
-    sinks.iter_mut().for_each(|sink| assert_eq!(receive(&mut source, sink, 500), sizes));
+    for sink in &mut sinks {
+        assert_eq!(receive(&mut source, sink, 500), sizes);
+    }
 }
 
 #[test]
