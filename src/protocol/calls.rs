@@ -492,9 +492,8 @@ fn keep_key_order(
         return Ok(());
     }
     let calls = handovers.entry(channel.clone()).or_default();
-    let members = selection::serving(end, table, channel);
-    let Err(from) = calls.admit(fnv1a(key), owner, members, |it| handover::is_finished(table, requests, it))
-    else {
+    calls.follow(|| selection::serving(end, table, channel));
+    let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
         return Ok(());
     };
     let members = selection::digest(end, table, channel);

@@ -149,7 +149,7 @@ impl SessionListener {
     ///
     /// This is a soft limit. The shares shrink once the queues hold twice the budget, so the worst case is about
     /// three times the budget. On top of that, each session may queue one frame, or two frames and 4 KiB if it
-    /// pipelines requests.
+    /// pipelines requests. The small broadcasts that wait for the end of a frame take up to 8 KiB more.
     pub fn queue_budget_bytes(mut self, bytes: u64) -> Self {
         self.limits.queue_budget_bytes = Some(bytes);
         self

@@ -253,7 +253,7 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 /// flush list, and otherwise nothing.
 ///
 /// Joining the flush list does not call this. A queue is first charged when its socket is full, or when it grows by a
-/// shared push or under a strict budget. So a single frame that only waits for its flush is not counted.
+/// shared push that is not gathered, or under a strict budget. So a single frame that only waits for its flush is not counted.
 #[inline(never)]
 pub(super) fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };

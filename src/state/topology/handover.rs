@@ -1,8 +1,7 @@
 //! Keeps the calls of each key in order while keys move between the members of a channel.
 //!
 //! No key is stored. For each earlier set of members, this keeps how far each member's calls by key went. The old
-//! owner of any key follows from that set. A change of the members matters only to a key that it moves, so a set stays the present one
-//! until a call finds that it names another owner.
+//! owner of any key follows from that set.
 
 use super::selection::rid_hash;
 use super::selector;
@@ -23,13 +22,21 @@ struct Member {
 /// The calls by key on one channel.
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    /// The members at the last change that a call has noticed.
     present: Vec<Member>,
     /// Each has a member with an unfinished call, which bounds their number.
     earlier: Vec<Vec<Member>>,
 }
 
 impl Handover {
+    /// Follows the members that take calls now.
+    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(&mut self, members: impl Fn() -> I) {
+        if !members().map(|it| it.id).eq(self.present.iter().map(|it| it.id)) {
+            let present =
+                members().map(|it| Member { id: it.id, rid_hash: rid_hash(it), last: None }).collect();
+            self.earlier.push(std::mem::replace(&mut self.present, present));
+        }
+    }
+
     /// Returns the calls that an earlier owner of a key, given as its hash, must finish before `owner` may get one.
     ///
     /// `present` names `owner` too, unless the members have changed since the last call.
@@ -40,29 +47,22 @@ impl Handover {
         is_finished: impl Fn(CallsSoFar) -> bool,
     ) -> Option<CallsSoFar> {
         let sets = self.earlier.iter().chain([&self.present]);
-        let owners = sets.filter_map(|all| all.get(place_of_owner(all, key)));
+        let owners =
+            sets.filter_map(|all| all.get(selector::place_of_best(all.iter().map(|it| it.rid_hash), key)));
         owners.filter(|old| old.id != owner).filter_map(|old| old.last).find(|last| !is_finished(*last))
     }
 
-    /// Notes that the next record to `owner` is a call with this hash of its key. `members` are those that take calls now.
+    /// Notes that the next record to `owner` is a call with this hash of its key.
     ///
     /// # Errors
     ///
     /// The calls that an earlier owner of the key must finish first. Nothing is noted then.
-    pub(crate) fn admit<'a>(
+    pub(crate) fn admit(
         &mut self,
         key: u64,
         owner: &Connection,
-        members: impl Iterator<Item = &'a Connection>,
         is_finished: impl Fn(CallsSoFar) -> bool,
     ) -> Result<(), CallsSoFar> {
-        let mut at = place_of_owner(&self.present, key);
-        if self.present.get(at).is_none_or(|member| member.id != owner.id) {
-            let present =
-                members.map(|it| Member { id: it.id, rid_hash: rid_hash(it), last: None }).collect();
-            self.earlier.push(std::mem::replace(&mut self.present, present));
-            at = place_of_owner(&self.present, key);
-        }
         self.earlier.retain_mut(|members| {
             for member in members.iter_mut() {
                 member.last.take_if(|last| is_finished(*last));
@@ -72,16 +72,12 @@ impl Handover {
         if !self.earlier.is_empty() {
             self.awaited(key, owner.id, is_finished).map_or(Ok(()), Err)?;
         }
-        if let Some(member) = self.present.get_mut(at) {
+        if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
             let (serial, messages) = (owner.ledger.accepted + 1, owner.ledger.messages + 1);
             member.last = Some(CallsSoFar { connection: owner.id, serial, messages });
         }
         Ok(())
     }
-}
-
-fn place_of_owner(members: &[Member], key: u64) -> usize {
-    selector::place_of_best(members.iter().map(|member| member.rid_hash), key)
 }
 
 /// Returns whether a peer has finished these calls, or is lost. The last may be one that was refused.

@@ -134,6 +134,32 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
 }
 
 #[test]
+fn a_key_of_a_new_member_waits_for_no_call_that_followed_its_arrival() {
+    for way in TCP {
+        let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
+        ends[1].engine.set_pressure(Pressure::Running);
+        let owner = |ends: &mut [End; 3], key: &[u8]| ends[0].send_by_key(key, 8).map(|it| it.connection);
+        let first = owner(&mut ends, b"key");
+        let key = (0..=255).map(|key| [key]).find(|key| owner(&mut ends, key) != first).unwrap();
+        assert!(ends[2].engine.set_weight(&channel(), weight(0)));
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            owner(ends, &key) == first
+        });
+        let before = ends[2].host.messages;
+        assert!(ends[2].engine.set_weight(&channel(), weight(100)));
+        run(&mut ends, |ends| ends[0].send(8).is_ok() && ends[2].host.messages > before);
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[0].engine.delivery().pending == 0
+        });
+        ends[1].engine.set_pressure(Pressure::Paused);
+        assert_eq!(owner(&mut ends, b"key"), first);
+        assert_ne!(owner(&mut ends, &key).unwrap(), first.unwrap());
+    }
+}
+
+#[test]
 fn a_long_poll_without_a_key_holds_no_key() {
     for way in TCP {
         let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
