@@ -263,13 +263,7 @@ impl<K: Copy + Ord> Selector<K> {
             self.draw_start(|number| loads.of(number).is_some(), rank);
         }
         let ranking = &mut self.rankings[usize::from(loads.is_for_request())];
-        let mut at = ranking.first(&self.members, self.start, loads)?;
-        if !self.is_even {
-            // The ranking alone gives the right shares, but a heavy member would get its own in runs.
-            let next = self.schedule.pick(&mut self.members, self.start, |number| loads.of(number).is_some());
-            let tied = next.filter(|next| loads.of(*next) == loads.of(self.members[at].number));
-            at = tied.and_then(|next| self.find(next).ok()).unwrap_or(at);
-        }
+        let at = ranking.first(&self.members, self.start, loads)?;
         self.ties.take_out_of_turn(&mut self.members[at].tie);
         Some(self.members[at].number)
     }

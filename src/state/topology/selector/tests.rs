@@ -336,16 +336,6 @@ fn equal_loads_take_turns_by_weight() {
     assert_eq!(counts, [300, 100, 0, 200]);
 }
 
-#[test]
-fn a_heavy_member_gets_no_runs_among_equal_loads() {
-    let mut members = members(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
-    let model = Model { loads: vec![Some(0); 11], ..Model::default() };
-    for _ in 0..50 {
-        let pair = [(); 2].map(|()| members.pick_fewest(&model, |number| number).unwrap());
-        assert_eq!(pair.iter().filter(|number| **number == 0).count(), 1);
-    }
-}
-
 proptest! {
     #[test]
     fn each_pick_has_the_least_load_of_the_members_that_take_it(
