@@ -46,7 +46,7 @@ pub struct Asked {
     pub(super) passed: Option<Passed>,
 }
 
-/// An accepted call that is not in the ledger yet. A message has a receipt, and a request its earliest time-out.
+/// An accepted call that is not in the ledger yet. A message may have a receipt, and a request its earliest time-out.
 #[derive(Debug, Clone, Copy)]
 pub struct Unbooked {
     number: u64,
@@ -78,7 +78,7 @@ impl Seen {
             _ => self.ready().next().is_some(),
         };
         let surge = if has_peer { std::mem::take(&mut self.style.surge) } else { 0 };
-        let mut topic = 0;
+        let (mut topic, mut last) = (0, None);
         for at in 0..burst + surge {
             let bytes = self.style.draw_size(style.bytes);
             let sent = if self.role == Role::Publisher {
@@ -91,8 +91,18 @@ impl Seen {
                 let is_short = style.short_patience > 0 && (at >= burst || one_in(2));
                 let patience =
                     (at < style.asks).then_some(if is_short { style.short_patience } else { PATIENCE });
-                let to = self.draw_target(other, patience.is_some());
-                self.call(outbox, Call { to, bytes, patience }).map(drop)
+                let to = match (self.draw_target(other, patience.is_some()), last) {
+                    // Only a long series of messages to one peer has short records.
+                    (To::Channel | To::Node(_) | To::Peer(_), Some(peer))
+                        if at >= burst && patience.is_none() =>
+                    {
+                        To::Peer(peer)
+                    }
+                    (drawn, _) => drawn,
+                };
+                self.call(outbox, Call { to, bytes, patience }).map(|(connection, _)| {
+                    last = self.connections.contains_key(&connection).then_some(connection);
+                })
             };
             if sent.is_err() {
                 break;
@@ -183,6 +193,12 @@ impl Seen {
                 self.unreported.insert(peer.connection(), number_of(peer.rid()));
                 (peer.connection(), Some(request), None)
             }),
+            // A receipt ends a series of short records.
+            None if let To::Peer(peer) = call.to
+                && !self.sent.is_multiple_of(32) =>
+            {
+                outbox.send(target, &parts).map(|()| (peer, None, None))
+            }
             None => outbox.send_with_receipt(target, &parts).map(|it| (it.connection, None, Some(it.number))),
         };
         if sent == Err(SendError::WouldBlock) {
