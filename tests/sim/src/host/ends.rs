@@ -11,6 +11,7 @@ use crate::ledger;
 use crate::names::number_of;
 use crate::network;
 use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
+use crate::plain_server::PLAIN_SERVER;
 
 /// The watched time from the last evidence to a verdict, with some tolerance.
 const DEADLINE: u64 = PEER_DEADLINE - 100 * MILLI;
@@ -51,6 +52,9 @@ impl Seen {
     /// Notes a verdict, and checks it against the evidence that really passed (contract §2). The check of the
     /// 15 s tolerates 0.1 s less.
     pub fn lost(&mut self, known: &Known, reason: LostReason) {
+        if reason == LostReason::Protocol && known.is_ready && known.node < PLAIN_SERVER {
+            self.fail(format!("node {} has broken the protocol", known.node));
+        }
         let LostReason::Silence(silence) = reason else {
             self.ends.extend((known.is_ready && !known.is_gone).then_some((known.node, reason.name())));
             return;
