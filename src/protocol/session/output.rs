@@ -101,7 +101,7 @@ fn emit_message(websocket: Option<&mut WebSocket>, kind: Kind, packet: &Packet<'
 
 /// Writes `frame`, or else the front of the queue, up to the bytes of one step. Returns how many bytes the socket has
 /// taken, or `None` if the connection has ended.
-#[inline]
+#[inline(always)]
 pub(super) fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.writing.unsent == Unsent::ToBeLimited {
         link.writing.unsent = Unsent::Limited;
@@ -314,7 +314,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
     write_queue(core, key, ListEntry::Untouched);
 }
 
-#[inline]
+#[inline(always)]
 fn write_queue(core: &mut Core, key: Key, entry: ListEntry) {
     // The test of `events` only saves time. A withheld link is listed again when `Opened` is delivered.
     let is_withheld = !core.events.is_empty() && withholds_upgrade_response(core, key);
@@ -355,7 +355,7 @@ pub(super) fn withholds_upgrade_response(core: &Core, key: Key) -> bool {
 }
 
 /// Writes once. Returns whether the socket has taken anything.
-#[inline]
+#[inline(always)]
 fn write_front(
     link: &mut SessionLink,
     io: &mut io::Shared,

@@ -82,6 +82,7 @@ impl Output {
     }
 
     /// Returns the buffer to append frames to.
+    #[inline(always)]
     pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         self.backlog.tail(pool)
     }
