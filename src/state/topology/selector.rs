@@ -5,13 +5,15 @@
 //! *parked*, and asked again at each pick. So nobody has to report that a member has become ready.
 
 mod fewest;
+mod ties;
 mod weighted;
 
 use std::hint::select_unpredictable;
 
 use self::fewest::Ranking;
 pub(crate) use self::fewest::{FULL, Reliefs};
-use self::weighted::{Schedule, Turn, VirtualTime};
+use self::ties::{Tie, Ties};
+use self::weighted::{Schedule, Turn};
 use super::routing::{Fitness, Selection};
 use crate::name::{Rid, Weight};
 use crate::rng::{Draws, fnv1a};
@@ -39,8 +41,7 @@ pub(crate) struct Selector<K> {
     /// Whether all weights above 0 are equal. The members then take turns, which needs no schedule.
     is_even: bool,
     schedule: Schedule,
-    /// The time of the turns among equal loads.
-    ties: VirtualTime,
+    ties: Ties,
     /// The members by their load for a message, and for a request.
     rankings: [Ranking; 2],
 }
@@ -50,8 +51,8 @@ struct Candidate<K> {
     number: K,
     rid_hash: Option<u64>,
     turn: Turn,
-    /// Its turn among equal loads.
-    tie: Turn,
+    /// Its turns among equal loads.
+    tie: Tie,
 }
 
 impl<K> Candidate<K> {
@@ -70,7 +71,7 @@ impl<K> Default for Selector<K> {
             next: 0,
             is_even: true,
             schedule: Schedule::default(),
-            ties: VirtualTime::default(),
+            ties: Ties::default(),
             rankings: Default::default(),
         }
     }
@@ -264,7 +265,7 @@ impl<K: Copy + Ord> Selector<K> {
         }
         let ranking = &mut self.rankings[usize::from(loads.is_for_request())];
         let at = ranking.first(&self.members, self.start, loads)?;
-        self.ties.take_out_of_turn(&mut self.members[at].tie);
+        self.ties.take(&mut self.members[at].tie);
         Some(self.members[at].number)
     }
 
@@ -303,9 +304,11 @@ impl<K: Copy + Ord> Selector<K> {
         });
         self.start = drawn.map_or(0, |(at, _)| at);
         self.next = self.start;
-        let Candidate { turn, tie, .. } = &mut self.members[self.start];
-        self.schedule.time.put_first(turn);
-        self.ties.put_first(tie);
+        let first = &mut self.members[self.start];
+        self.schedule.time.put_first(&mut first.turn);
+        // Any of its turns in a round, so that the following picks are spread as well.
+        let (first, turns) = (first.tie, (random >> 32) as u32 % first.weight());
+        self.ties.begin_with(first, turns, self.members.iter_mut().map(|it| &mut it.tie));
         self.note_change();
     }
 

@@ -44,7 +44,7 @@ impl Reliefs {
 pub(super) struct Ranking {
     /// How many reliefs it has seen; `None` if it must read all loads again.
     seen: Option<u64>,
-    /// For the rank of each member that is not parked: at most its load, and the end of its turn.
+    /// For the rank of each member that is not parked: at most its load, and the time of its turn.
     bounds: TimerHeap<(u64, u128)>,
     /// The ranks of the members that could not take a call.
     parked: Vec<u32>,
@@ -72,7 +72,7 @@ impl Ranking {
         Some(relieved.filter_map(member_on).chain(others))
     }
 
-    /// Returns the place of the member with the least load, and among equals of the one whose turn ends first.
+    /// Returns the place of the member with the least load, and among equals of the one whose turn comes first.
     pub(super) fn first<K: Copy + Ord>(
         &mut self,
         members: &[Candidate<K>],
@@ -82,7 +82,7 @@ impl Ranking {
         let ranks = Ranks { start, count: members.len() };
         let key = |rank| {
             let member = &members[ranks.place(rank)];
-            Some((loads.of(member.number)?, member.tie.end()))
+            Some((loads.of(member.number)?, member.tie.next()))
         };
         let reliefs = loads.reliefs();
         if let Some(relieved) = self.seen.and_then(|seen| reliefs.since(seen, members.len())) {

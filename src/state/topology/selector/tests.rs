@@ -329,14 +329,83 @@ fn full_members_are_neither_picked_nor_asked_before_their_relief() {
 
 #[test]
 fn equal_loads_take_turns_by_weight() {
-    let (mut members, model) =
-        (members(&[3, 1, 0, 2]), Model { loads: vec![Some(0); 4], ..Model::default() });
-    let mut counts = [0; 4];
-    (0..600).for_each(|_| counts[members.pick_fewest(&model, |number| number).unwrap() as usize] += 1);
-    assert_eq!(counts, [300, 100, 0, 200]);
+    let picks = ties(&mut members(&[3, 1, 0, 2]), &idle(4), 600);
+    assert_eq!([0, 1, 2, 3].map(|member| count_of(member, &picks)), [300, 100, 0, 200]);
+}
+
+/// Returns the picks among members whose loads stay as they are.
+fn ties(members: &mut Selector<u32>, model: &Model, count: usize) -> Vec<u32> {
+    (0..count).map(|_| members.pick_fewest(model, |number| number).unwrap()).collect()
+}
+
+fn idle(count: usize) -> Model {
+    Model { loads: vec![Some(0); count], ..Model::default() }
+}
+
+fn count_of(member: u32, picks: &[u32]) -> usize {
+    picks.iter().filter(|it| **it == member).count()
+}
+
+#[test]
+fn light_members_spread_between_the_turns_of_a_heavy_one_also_after_they_were_busy() {
+    let (mut members, mut model) = (members(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]), idle(11));
+    for _ in 0..3 {
+        let picks = ties(&mut members, &model, 200);
+        assert!(picks.windows(10).all(|ten| (4..=6).contains(&count_of(0, ten))), "{picks:?}");
+        (1..=10).for_each(|light| model.set(light, 1));
+        assert_eq!(ties(&mut members, &model, 77), [0; 77]);
+        (1..=10).for_each(|light| model.set(light, 0));
+        let mut kept = ties(&mut members, &model, 10);
+        kept.sort_unstable();
+        assert_eq!(kept, Vec::from_iter(1..=10));
+    }
+}
+
+#[test]
+fn a_member_whose_weight_is_often_0_takes_its_turns_in_between() {
+    let (mut members, model) = (members(&[30, 20, 11]), idle(3));
+    let mut picks = Vec::new();
+    for _ in 0..1_000 {
+        members.set(2, weight(11));
+        picks.extend(ties(&mut members, &model, 2));
+        members.set(2, weight(0));
+        assert_eq!(count_of(2, &ties(&mut members, &model, 2)), 0);
+    }
+    // 11 of each 61 of all picks.
+    assert!(count_of(2, &picks).abs_diff(721) <= 2, "{}", count_of(2, &picks));
+}
+
+#[test]
+fn the_first_ties_of_many_selectors_spread_by_weight() {
+    let (weights, model, mut draws) = ([10, 5, 2, 2, 1], idle(5), Draws::new(1));
+    let mut counts = [[0_u32; 5]; 3];
+    for _ in 0..4_000 {
+        let mut members = Selector::beginning_at(draws.next());
+        (0..).zip(weights).for_each(|(number, each)| members.set(number, weight(each)));
+        for (counts, member) in counts.iter_mut().zip(ties(&mut members, &model, 3)) {
+            counts[member as usize] += 1;
+        }
+    }
+    let is_near = |(count, weight): (&u32, u32)| count.abs_diff(200 * weight) < 80;
+    assert!(counts.iter().all(|counts| counts.iter().zip(weights).all(is_near)), "{counts:?}");
 }
 
 proptest! {
+    #[test]
+    fn idle_members_stay_within_three_picks_of_their_shares_beside_a_busy_one(weights in any_weights()) {
+        let mut model = idle(weights.len());
+        model.loads.push(Some(1));
+        let mut members = members(&[&weights[..], &[50]].concat());
+        let round = i64::from(weights.iter().sum::<u32>());
+        let mut counts = vec![0; weights.len()];
+        for (pick, member) in (1..).zip(ties(&mut members, &model, round.min(500) as usize * 2)) {
+            counts[member as usize] += 1;
+            for (&count, &weight) in counts.iter().zip(&weights) {
+                prop_assert!((count * round - pick * i64::from(weight)).abs() < 3 * round, "{counts:?}");
+            }
+        }
+    }
+
     #[test]
     fn each_pick_has_the_least_load_of_the_members_that_take_it(
         steps in prop::collection::vec((0..8_u32, 0..5_u64, any::<bool>(), 0..3_usize), 0..200),

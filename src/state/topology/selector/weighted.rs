@@ -12,7 +12,12 @@ use std::collections::BinaryHeap;
 use super::{Candidate, Ranks};
 
 /// The unit of virtual time. Many usual weights divide it, so their ties are exact. 128 bits then last for 2^76 picks.
-const ONE: u64 = 720_720 << 32;
+pub(super) const ONE: u64 = 720_720 << 32;
+
+/// Returns the time from one turn of a member to its next; 0 for the weight 0.
+pub(super) fn period(weight: u32) -> u64 {
+    if weight == 0 { 0 } else { ONE.div_ceil(weight.into()) }
+}
 
 /// The window of a member's next turn.
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +36,7 @@ impl Turn {
     }
 
     #[inline]
-    pub(super) fn end(&self) -> u128 {
+    fn end(&self) -> u128 {
         if self.is_first { 0 } else { self.start + u128::from(self.length) }
     }
 
@@ -57,8 +62,7 @@ impl Default for VirtualTime {
 impl VirtualTime {
     /// Returns the first turn of a new member.
     pub(super) fn join(&self, weight: u32) -> Turn {
-        let length = if weight == 0 { 0 } else { ONE.div_ceil(weight.into()) };
-        Turn { start: self.now, length, weight, is_first: false }
+        Turn { start: self.now, length: period(weight), weight, is_first: false }
     }
 
     /// Changes the weight of a member. It stays ahead or behind by the same part of a pick, so that frequent changes starve nobody.
@@ -72,14 +76,6 @@ impl VirtualTime {
 
     pub(super) fn put_first(&self, turn: &mut Turn) {
         (turn.start, turn.is_first) = (self.now, true);
-    }
-
-    /// Counts a pick that another rule has made among equal loads. A member that has had none for long does not make up for them.
-    #[inline]
-    pub(super) fn take_out_of_turn(&mut self, turn: &mut Turn) {
-        turn.start = turn.start.max(self.now.saturating_sub(turn.length.into()));
-        self.now = self.now.max(turn.start);
-        turn.take();
     }
 }
 
