@@ -5,8 +5,7 @@
 //! done what is the same for all of them, such as noting the publisher's sign of life.
 //!
 //! This path takes only the record that its topic expects next, or a wanted one without a number, and decides nothing else.
-//! It stops in front of a gap, a
-//! duplicate, an unwanted topic, and any other frame, which are all left to `published.rs`.
+//! It stops in front of a gap, a duplicate, an unwanted topic, and any other frame, which are all left to `published.rs`.
 //!
 //! The records of a classic feed take the same way, if they have one part and are wanted.
 //!
@@ -47,7 +46,7 @@ struct FastPath {
 }
 
 /// A record that was taken from the input: its topic, its sequence number and its content.
-type Taken<'a> = (&'a [u8], u64, Received<'a>);
+type Next<'a> = (&'a [u8], u64, Received<'a>);
 
 /// Delivers the envelopes at the beginning of `input`, for as long as they qualify and the share lasts. `input` is from
 /// `Io::peek`.
@@ -119,7 +118,7 @@ fn deliver_runs<'a>(
     core: &mut Core,
     index: ConnectionIx,
     host: &mut ToHost<'_>,
-    mut take_next: impl FnMut(&mut Core, u64) -> Option<Taken<'a>>,
+    mut take_next: impl FnMut(&mut Core, u64) -> Option<Next<'a>>,
 ) {
     let Some(connection) = sure(core.table.get(index)) else { return };
     let (account, Some(publisher)) = (connection.account, &connection.source().cloned()) else { return };

@@ -192,7 +192,7 @@ impl<R: Roster, F: Fn(&Connection) -> bool, L: Fn(&Connection) -> u64> Loads<R::
         self.reliefs
     }
 
-    fn unreported(&self) -> Option<R::Number> {
+    fn without_reliefs(&self) -> Option<R::Number> {
         self.member_on(self.loopback?)
     }
 

@@ -329,7 +329,7 @@ pub(crate) trait Loads<K> {
     fn reliefs(&self) -> &Reliefs;
 
     /// Returns a member whose load can fall without a relief.
-    fn unreported(&self) -> Option<K>;
+    fn without_reliefs(&self) -> Option<K>;
 
     fn member_on(&self, connection: ConnectionIx) -> Option<K>;
 }

@@ -80,6 +80,22 @@ fn gathered_broadcasts_take_nothing_from_the_budget_of_slow_sessions() {
 }
 
 #[test]
+fn a_session_gathers_about_4_kib_and_loses_none_of_a_long_frame() {
+    for wire in WIRES {
+        let mut rig = rig(wire, true);
+        let (mut client, id) = rig.join(wire);
+        let payloads = Vec::from_iter((0..200).map(|number| [number; 100]));
+        let queues = payloads.iter().map(|payload| {
+            broadcast(&mut rig, id, payload);
+            queued(&rig)
+        });
+        assert!(matches!(queues.max(), Some(3_900..4_200)));
+        rig.node.engine.flush();
+        gets(&mut client, &Vec::from_iter(payloads.iter().map(|payload| &payload[..])));
+    }
+}
+
+#[test]
 fn a_large_broadcast_or_a_newest_state_leaves_at_once_behind_those_that_wait() {
     for wire in WIRES {
         let mut rig = rig(wire, true);

@@ -86,7 +86,7 @@ impl Ranking {
         };
         let reliefs = loads.reliefs();
         if let Some(relieved) = self.seen.and_then(|seen| reliefs.since(seen, members.len())) {
-            for number in relieved.filter_map(|it| loads.member_on(it)).chain(loads.unreported()) {
+            for number in relieved.filter_map(|it| loads.member_on(it)).chain(loads.without_reliefs()) {
                 let Some(rank) = find(members, number).ok().map(|at| ranks.of(at)) else { continue };
                 // A member that cannot take a call now must come to the top, to be parked.
                 if self.bounds.get(rank).is_some() {

@@ -274,7 +274,7 @@ impl Loads<u32> for Model {
         &self.reliefs
     }
 
-    fn unreported(&self) -> Option<u32> {
+    fn without_reliefs(&self) -> Option<u32> {
         None
     }
 
