@@ -456,6 +456,22 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
 }
 
 #[test]
+fn a_large_window_grants_after_a_quarter_while_half_is_held_and_else_after_an_eighth() {
+    let (mut window, mut budget) = (window(1 << 20), Budget::new(BUDGET, &PendingSet::default()));
+    for _ in 0..10 {
+        use_up(&mut window, &mut budget);
+    }
+    assert_eq!(window.size(), 1 << 20);
+    window.receive(1 << 20, &mut budget).unwrap();
+    let mut until_grant = || {
+        let kib = (1..=1_024).find(|_| window.consume(1 << 10)).unwrap();
+        window.grant_same_limit(&mut budget);
+        kib
+    };
+    assert_eq!([(); 6].map(|()| until_grant()), [128, 256, 256, 128, 128, 128]);
+}
+
+#[test]
 fn busy_windows_shrink_until_a_new_connection_has_as_much() {
     let mut budget = Budget::new(BUDGET, &PendingSet::default());
     let mut windows: Vec<_> = (0..31).map(|_| window(16 << 20)).collect();

@@ -85,6 +85,8 @@ pub(crate) struct Window {
     received: u64,
     /// The total that was handled or discarded.
     consumed: u64,
+    /// The value of `consumed` in the last grant.
+    reported: u64,
     /// The value of `consumed` at which the next grant is due; `u64::MAX` while a due grant waits to be written.
     grant_due_at: u64,
     /// The part of the [`Budget`] that this window has.
@@ -119,7 +121,8 @@ impl Window {
             limit: 0,
             received: 0,
             consumed: 0,
-            grant_due_at: Self::grant_interval(SIZE_MIN),
+            reported: 0,
+            grant_due_at: SIZE_MIN / 4,
             reserved: 0,
             measured_from: Sample { at: ClockTime::START, total: 0 },
             last_busy: Sample { at: ClockTime::START, total: 0 },
@@ -202,15 +205,17 @@ impl Window {
     /// Returns the `(limit, consumed)` of a grant that reports progress but adds no credit, as during a pause.
     pub(crate) fn grant_same_limit(&mut self, budget: &mut Budget) -> (u64, u64) {
         self.reserve_promised(budget);
-        self.grant_due_at = self.consumed + Self::grant_interval(self.size);
+        (self.reported, self.grant_due_at) = (self.consumed, self.consumed + self.grant_interval());
         (self.limit, self.consumed)
     }
 
-    /// Returns how much is consumed between two grants. WIRE.md allows at most a quarter of the window. The sender
+    /// Returns how much is consumed before the next grant. WIRE.md allows at most a quarter of the window. The sender
     /// cannot use what is consumed but not granted yet, which leaves a long link partly idle. So a large window grants
-    /// after a smaller fraction: an eighth at 1 MiB.
-    fn grant_interval(size: u64) -> u64 {
-        (size / 4).min(size / 16 + SIZE_MIN)
+    /// after a smaller fraction, an eighth at 1 MiB, unless half of it is held. The link is not the limit then, and each grant
+    /// takes time from the handler.
+    fn grant_interval(&self) -> u64 {
+        let quarter = self.size / 4;
+        if self.held() >= self.size / 2 { quarter } else { quarter.min(self.size / 16 + SIZE_MIN) }
     }
 
     /// If the running measurement is complete, tunes the size by it and begins the next one.
@@ -336,10 +341,9 @@ impl Window {
         self.received - self.consumed
     }
 
-    /// Returns whether a grant is due, or anything was consumed since the last one. Each grant makes both sides of this
-    /// comparison equal.
+    /// Returns whether a grant is due, or anything was consumed since the last one.
     pub(crate) fn has_unreported_progress(&self) -> bool {
-        self.grant_due_at != self.consumed + Self::grant_interval(self.size)
+        self.grant_due_at == u64::MAX || self.consumed != self.reported
     }
 
     pub(crate) fn consumed(&self) -> u64 {
