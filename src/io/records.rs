@@ -39,8 +39,8 @@ impl Records {
 
     /// Moves the first records that are left of the frame just read to a buffer for copies. That may have room for further ones.
     pub(crate) fn copy(&mut self, pool: &mut Pool) -> Inbound {
-        let mut copy = self.take_spare();
-        copy.begin_copies(&self.inbound, pool);
+        let (mut copy, first) = (self.take_spare(), *self.inbound.walk().record());
+        copy.begin_copies(first.batched_bytes(), pool);
         copy.append(&mut self.inbound, pool);
         copy
     }
