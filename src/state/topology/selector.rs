@@ -12,7 +12,7 @@ use std::hint::select_unpredictable;
 
 use self::fewest::Ranking;
 pub(crate) use self::fewest::{FULL, Reliefs};
-use self::ties::{Tie, Ties};
+use self::ties::Tie;
 use self::weighted::{Schedule, Turn};
 use super::routing::{Fitness, Selection};
 use crate::name::{Rid, Weight};
@@ -28,7 +28,7 @@ pub(crate) const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
 /// The members of one channel.
 #[derive(Debug)]
 pub(crate) struct Selector<K> {
-    /// Sorted by number, so that the picks never depend on the order of arrival.
+    /// Sorted by number.
     members: Vec<Candidate<K>>,
     /// The hash of the RID of each member that has had one, sorted.
     hashes: Vec<(u64, K)>,
@@ -41,9 +41,8 @@ pub(crate) struct Selector<K> {
     /// Whether all weights above 0 are equal. The members then take turns, which needs no schedule.
     is_even: bool,
     schedule: Schedule,
-    ties: Ties,
-    /// The members by their load for a message, and for a request.
-    rankings: [Ranking; 2],
+    /// The members by their load for a message, and for a request. Each has turns of its own, or a fixed pattern of calls would skew the shares.
+    rankings: Box<[Ranking; 2]>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -51,8 +50,8 @@ struct Candidate<K> {
     number: K,
     rid_hash: Option<u64>,
     turn: Turn,
-    /// Its turns among equal loads.
-    tie: Tie,
+    /// Its turns among equal loads, in each ranking.
+    ties: [Tie; 2],
 }
 
 impl<K> Candidate<K> {
@@ -71,8 +70,7 @@ impl<K> Default for Selector<K> {
             next: 0,
             is_even: true,
             schedule: Schedule::default(),
-            ties: Ties::default(),
-            rankings: Default::default(),
+            rankings: Box::default(),
         }
     }
 }
@@ -89,15 +87,18 @@ impl<K: Copy + Ord> Selector<K> {
             Ok(at) if self.members[at].weight() == weight => return,
             Ok(at) => {
                 self.schedule.time.reweigh(&mut self.members[at].turn, weight);
-                self.ties.reweigh(&mut self.members[at].tie, weight);
+                for (ranking, tie) in self.rankings.iter().zip(&mut self.members[at].ties) {
+                    ranking.ties.reweigh(tie, weight);
+                }
                 self.compare_weights();
             }
             Err(at) => {
                 // One comparison is enough, so a long list of new members takes linear time.
                 let first = self.members.iter().map(Candidate::weight).find(|first| *first > 0);
                 self.is_even = first.is_none_or(|first| self.is_even && (weight == 0 || weight == first));
-                let (turn, tie) = (self.schedule.time.join(weight), self.ties.join(weight));
-                self.members.insert(at, Candidate { number, rid_hash: None, turn, tie });
+                let turn = self.schedule.time.join(weight);
+                let ties = self.rankings.each_mut().map(|ranking| ranking.ties.join(weight));
+                self.members.insert(at, Candidate { number, rid_hash: None, turn, ties });
                 for place in [&mut self.start, &mut self.next] {
                     *place += usize::from(at < *place);
                 }
@@ -263,9 +264,10 @@ impl<K: Copy + Ord> Selector<K> {
         if self.first_pick.is_some() {
             self.draw_start(|number| loads.of(number).is_some(), rank);
         }
-        let ranking = &mut self.rankings[usize::from(loads.is_for_request())];
-        let at = ranking.first(&self.members, self.start, loads)?;
-        self.ties.take(&mut self.members[at].tie);
+        let kind = usize::from(loads.is_for_request());
+        let ranking = &mut self.rankings[kind];
+        let at = ranking.first(&self.members, self.start, kind, loads)?;
+        ranking.ties.take(&mut self.members[at].ties[kind]);
         Some(self.members[at].number)
     }
 
@@ -307,8 +309,10 @@ impl<K: Copy + Ord> Selector<K> {
         let first = &mut self.members[self.start];
         self.schedule.time.put_first(&mut first.turn);
         // Any of its turns in a round, so that the following picks are spread as well.
-        let (first, turns) = (first.tie, (random >> 32) as u32 % first.weight());
-        self.ties.begin_with(first, turns, self.members.iter_mut().map(|it| &mut it.tie));
+        let (first, turns) = (first.ties, (random >> 32) as u32 % first.weight());
+        for (kind, ranking) in self.rankings.iter_mut().enumerate() {
+            ranking.ties.begin_with(first[kind], turns, self.members.iter_mut().map(|it| &mut it.ties[kind]));
+        }
         self.note_change();
     }
 

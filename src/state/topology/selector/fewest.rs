@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use super::ties::Ties;
 use super::{Candidate, Loads, Ranks, find};
 use crate::collections::timer_heap::TimerHeap;
 use crate::state::ids::ConnectionIx;
@@ -48,6 +49,7 @@ pub(super) struct Ranking {
     bounds: TimerHeap<(u64, u128)>,
     /// The ranks of the members that could not take a call.
     parked: Vec<u32>,
+    pub(super) ties: Ties,
 }
 
 impl Ranking {
@@ -72,17 +74,18 @@ impl Ranking {
         Some(relieved.filter_map(member_on).chain(others))
     }
 
-    /// Returns the place of the member with the least load, and among equals of the one whose turn comes first.
+    /// Returns the place of the member with the least load, and among equals of the one whose turn for this `kind` of call comes first.
     pub(super) fn first<K: Copy + Ord>(
         &mut self,
         members: &[Candidate<K>],
         start: usize,
+        kind: usize,
         loads: &impl Loads<K>,
     ) -> Option<usize> {
         let ranks = Ranks { start, count: members.len() };
         let key = |rank| {
             let member = &members[ranks.place(rank)];
-            Some((loads.of(member.number)?, member.tie.next()))
+            Some((loads.of(member.number)?, member.ties[kind].next()))
         };
         let reliefs = loads.reliefs();
         if let Some(relieved) = self.seen.and_then(|seen| reliefs.since(seen, members.len())) {

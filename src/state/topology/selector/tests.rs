@@ -258,11 +258,12 @@ struct Model {
     loads: Vec<Option<u64>>,
     reliefs: Reliefs,
     asked: Cell<usize>,
+    is_for_message: bool,
 }
 
 impl Loads<u32> for Model {
     fn is_for_request(&self) -> bool {
-        true
+        !self.is_for_message
     }
 
     fn of(&self, member: u32) -> Option<u64> {
@@ -373,6 +374,30 @@ fn a_member_whose_weight_is_often_0_takes_its_turns_in_between() {
     }
     // 11 of each 61 of all picks.
     assert!(count_of(2, &picks).abs_diff(721) <= 2, "{}", count_of(2, &picks));
+}
+
+#[test]
+fn a_member_whose_weight_alternates_gets_its_share_of_the_ties() {
+    for (member, calls) in [0, 1, 2].into_iter().flat_map(|member| [(member, 1), (member, 2)]) {
+        let (mut members, model, mut picks) = (members(&[100; 3]), idle(3), Vec::new());
+        for each in [100, 50].repeat(300 / calls) {
+            members.set(member, weight(each));
+            picks.extend(ties(&mut members, &model, calls));
+        }
+        // Its share is 120 at the lower weight, and 200 at the higher one.
+        assert!((120..=200).contains(&count_of(member, &picks)), "{}", count_of(member, &picks));
+    }
+}
+
+#[test]
+fn messages_take_no_turn_from_requests() {
+    let (mut members, requests, mut picks) = (members(&[300, 100]), idle(2), Vec::new());
+    let messages = Model { loads: vec![Some(1), Some(0)], is_for_message: true, ..Model::default() };
+    for _ in 0..400 {
+        assert_eq!(ties(&mut members, &messages, 1), [1]);
+        picks.extend(ties(&mut members, &requests, 1));
+    }
+    assert_eq!(count_of(0, &picks), 300);
 }
 
 #[test]

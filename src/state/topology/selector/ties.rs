@@ -57,10 +57,16 @@ impl Ties {
         tie
     }
 
+    /// Changes the weight of a member. Its next turn stays the same part of a period away, so that frequent changes starve nobody.
     pub(super) fn reweigh(&self, tie: &mut Tie, weight: u32) {
-        tie.period = period(weight);
-        if weight > 0 && tie.next > self.now {
+        let before = std::mem::replace(&mut tie.period, period(weight));
+        if weight == 0 || tie.next <= self.now {
+            return;
+        }
+        if before == 0 {
             tie.skip(self.now);
+        } else {
+            tie.next = self.now + (tie.next - self.now) * u128::from(tie.period) / u128::from(before);
         }
     }
 
