@@ -492,7 +492,7 @@ fn keep_key_order(
         return Ok(());
     }
     let calls = handovers.entry(channel.clone()).or_default();
-    calls.follow(|| selection::serving(end, table, channel));
+    calls.follow(table, || selection::serving(end, table, channel));
     let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
         return Ok(());
     };

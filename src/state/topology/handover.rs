@@ -29,10 +29,21 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// Follows the members that take calls now.
-    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(&mut self, members: impl Fn() -> I) {
+    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(
+        &mut self,
+        table: &Table,
+        members: impl Fn() -> I,
+    ) {
         if !members().map(|it| it.id).eq(self.present.iter().map(|it| it.id)) {
             let present =
                 members().map(|it| Member { id: it.id, rid_hash: rid_hash(it), last: None }).collect();
+            // `admit` counts a record and a message that may never be sent. A later call must not take their place.
+            for last in self.present.iter_mut().filter_map(|it| it.last.as_mut()) {
+                if let Some(Connection { ledger, .. }) = table.find(last.connection) {
+                    last.serial = last.serial.min(ledger.accepted);
+                    last.messages = last.messages.min(ledger.messages);
+                }
+            }
             self.earlier.push(std::mem::replace(&mut self.present, present));
         }
     }

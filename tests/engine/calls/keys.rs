@@ -111,6 +111,7 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
         } else {
             wakeful::Target::Keyed(&channel, b"key")
         };
+        let old_owner = ends[0].send_by_key(b"key", 8).unwrap().connection;
         ends[0].engine.request(to, &[b"?"], wakeful_testkit::s(600)).unwrap();
         ends[1].engine.set_pressure(Pressure::Running);
         assert!(ends[1].engine.set_weight(&channel, weight(0)));
@@ -125,6 +126,9 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
             let connection = ends[1].status().peer.connection();
             assert!(ends[1].engine.close(connection));
         } else {
+            // A later message to the old owner holds no key.
+            ends[1].engine.set_pressure(Pressure::Paused);
+            ends[0].engine.send(old_owner, &[b"later"]).unwrap();
             ends[1].answer(1);
         }
         run(&mut ends, |[caller, ..]| caller.host.writable == 1);

@@ -92,9 +92,9 @@ impl Seen {
                 let patience =
                     (at < style.asks).then_some(if is_short { style.short_patience } else { PATIENCE });
                 let to = match (self.draw_target(other, patience.is_some()), last) {
-                    // Only a long series of messages to one peer has short records.
+                    // Only a long series of messages to one peer has short records. The other surges go through the selector.
                     (To::Channel | To::Node(_) | To::Peer(_), Some(peer))
-                        if at >= burst && patience.is_none() =>
+                        if at >= burst && patience.is_none() && surge % 2 == 0 =>
                     {
                         To::Peer(peer)
                     }
