@@ -423,7 +423,7 @@ proptest! {
         let mut members = members(&[&weights[..], &[50]].concat());
         let round = i64::from(weights.iter().sum::<u32>());
         let mut counts = vec![0; weights.len()];
-        for (pick, member) in (1..).zip(ties(&mut members, &model, round.min(500) as usize * 2)) {
+        for (pick, member) in (1..).zip(ties(&mut members, &model, usize::try_from(round).unwrap().min(500) * 2)) {
             counts[member as usize] += 1;
             for (&count, &weight) in counts.iter().zip(&weights) {
                 prop_assert!((count * round - pick * i64::from(weight)).abs() < 3 * round, "{counts:?}");
