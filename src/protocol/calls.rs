@@ -439,7 +439,7 @@ fn select(
     match destination {
         Destination::Connection(connection) => {
             if let Some((channel, key)) = to.keyed() {
-                keep_key_order(core, connection, channel, key)?;
+                keep_key_order(core, connection, channel, key, kind)?;
             }
             Ok(connection)
         }
@@ -483,6 +483,7 @@ fn keep_key_order(
     owner: ConnectionIx,
     channel: &ChannelName,
     key: &[u8],
+    kind: CallKind,
 ) -> Result<(), SendError> {
     let Core { table, topologies, requests, .. } = core;
     let owner = table.get(owner).ok_or(LOST)?;
@@ -492,8 +493,9 @@ fn keep_key_order(
         return Ok(());
     }
     let calls = handovers.entry(channel.clone()).or_default();
-    calls.follow(table, || selection::serving(end, table, channel));
-    let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
+    calls.follow(|| selection::serving(end, table, channel));
+    let call = (fnv1a(key), kind == CallKind::Message);
+    let Err(from) = calls.admit(call, owner, |it| handover::is_finished(table, requests, it)) else {
         return Ok(());
     };
     let members = selection::digest(end, table, channel);
@@ -501,15 +503,18 @@ fn keep_key_order(
     Err(SendError::WouldBlock)
 }
 
-/// Remembers a call by key that has found its owner's queue full. The host must also get `Event::Writable` if the key
+/// Remembers a call by key that its owner has refused. If the queue was full, the host must also get `Event::Writable` if the key
 /// moves to another owner before that queue has room.
 #[cold]
 fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
+    let Some((channel, _)) = to.keyed() else { return };
+    let Some(member @ &Connection { topology, id: owner, .. }) = core.table.get(index) else { return };
+    if let Some(calls) = core.topologies.get_mut(topology).handovers.get_mut(channel) {
+        calls.note_refusal(member);
+    }
     if !matches!(error, SendError::WouldBlock) {
         return;
     }
-    let Some((channel, _)) = to.keyed() else { return };
-    let Some(&Connection { topology, id: owner, .. }) = core.table.get(index) else { return };
     let members = selection::digest(&core.topologies.get(topology).end, &core.table, channel);
     writable::note_refused(core, topology, channel, Obstacle::OwnerFull { owner, members });
 }

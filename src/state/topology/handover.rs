@@ -29,21 +29,10 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// Follows the members that take calls now.
-    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(
-        &mut self,
-        table: &Table,
-        members: impl Fn() -> I,
-    ) {
+    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(&mut self, members: impl Fn() -> I) {
         if !members().map(|it| it.id).eq(self.present.iter().map(|it| it.id)) {
             let present =
                 members().map(|it| Member { id: it.id, rid_hash: rid_hash(it), last: None }).collect();
-            // `admit` counts a record and a message that may never be sent. A later call must not take their place.
-            for last in self.present.iter_mut().filter_map(|it| it.last.as_mut()) {
-                if let Some(Connection { ledger, .. }) = table.find(last.connection) {
-                    last.serial = last.serial.min(ledger.accepted);
-                    last.messages = last.messages.min(ledger.messages);
-                }
-            }
             self.earlier.push(std::mem::replace(&mut self.present, present));
         }
     }
@@ -63,14 +52,14 @@ impl Handover {
         owners.filter(|old| old.id != owner).filter_map(|old| old.last).find(|last| !is_finished(*last))
     }
 
-    /// Notes that the next record to `owner` is a call with this hash of its key.
+    /// Notes that the next record to `owner` is a call with this hash of its key, and whether it is a message.
     ///
     /// # Errors
     ///
     /// The calls that an earlier owner of the key must finish first. Nothing is noted then.
     pub(crate) fn admit(
         &mut self,
-        key: u64,
+        (key, is_message): (u64, bool),
         owner: &Connection,
         is_finished: impl Fn(CallsSoFar) -> bool,
     ) -> Result<(), CallsSoFar> {
@@ -83,11 +72,21 @@ impl Handover {
         if !self.earlier.is_empty() {
             self.awaited(key, owner.id, is_finished).map_or(Ok(()), Err)?;
         }
+        self.note(owner, 1, is_message.into());
+        Ok(())
+    }
+
+    /// Notes that `owner` has refused the call that was just admitted. Otherwise its next call would take that place, and hold the key.
+    pub(crate) fn note_refusal(&mut self, owner: &Connection) {
+        self.note(owner, 0, 0);
+    }
+
+    /// Notes that the calls by key go as far as all calls to `owner`, and so many further records and messages.
+    fn note(&mut self, owner: &Connection, records: u64, messages: u64) {
         if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
-            let (serial, messages) = (owner.ledger.accepted + 1, owner.ledger.messages + 1);
+            let (serial, messages) = (owner.ledger.accepted + records, owner.ledger.messages + messages);
             member.last = Some(CallsSoFar { connection: owner.id, serial, messages });
         }
-        Ok(())
     }
 }
 
