@@ -211,8 +211,8 @@ impl Window {
 
     /// Returns how much is consumed before the next grant. WIRE.md allows at most a quarter of the window. The sender
     /// cannot use what is consumed but not granted yet, which leaves a long link partly idle. So a large window grants
-    /// after a smaller fraction, an eighth at 1 MiB, unless half of it is held. The link is not the limit then, and each grant
-    /// takes time from the handler.
+    /// after a smaller fraction, an eighth at 1 MiB. While half of the window is held, it waits for the whole quarter: the
+    /// handler is the limit then, and each grant takes time from it.
     fn grant_interval(&self) -> u64 {
         let quarter = self.size / 4;
         if self.held() >= self.size / 2 { quarter } else { quarter.min(self.size / 16 + SIZE_MIN) }

@@ -1,6 +1,6 @@
 //! Decides between members with equal loads: in turn, by weight.
 //!
-//! The turns of a member of weight w lie at fixed times, 1 / w apart. The earliest turn wins a tie, and the time moves there. A member
+//! The turns of a member of weight w lie 1 / w apart in a virtual time. The earliest turn wins a tie, and the time moves there. A member
 //! that was busy, or had the weight 0, keeps one of the turns that have passed, and loses the others.
 //!
 //! Each member's turns have a phase of their own, so that those of many light members spread between those of a heavy one. The schedule
@@ -70,7 +70,7 @@ impl Ties {
         }
     }
 
-    /// Moves the time to just before a turn of `first`, so many turns after its next one. All members go on from there.
+    /// Lets `first` win the next tie: skips so many of its `turns`, and moves all members to the time just before the following one.
     pub(super) fn begin_with<'t>(&mut self, first: Tie, turns: u32, all: impl Iterator<Item = &'t mut Tie>) {
         self.now = first.next + u128::from(first.period) * u128::from(turns) - 1;
         all.for_each(|tie| tie.skip(self.now));
