@@ -178,8 +178,8 @@ struct Call<'a, R, F, L> {
 impl<R: Roster, F: Fn(&Connection) -> bool, L: Fn(&Connection) -> u64> Loads<R::Number>
     for Call<'_, R, F, L>
 {
-    fn is_for_request(&self) -> bool {
-        self.is_request
+    fn kind(&self) -> usize {
+        self.is_request.into()
     }
 
     #[inline]

@@ -264,9 +264,9 @@ impl<K: Copy + Ord> Selector<K> {
         if self.first_pick.is_some() {
             self.draw_start(|number| loads.of(number).is_some(), rank);
         }
-        let kind = usize::from(loads.is_for_request());
+        let kind = loads.kind();
         let ranking = &mut self.rankings[kind];
-        let at = ranking.first(&self.members, self.start, kind, loads)?;
+        let at = ranking.first(&self.members, self.start, loads)?;
         ranking.ties.take(&mut self.members[at].ties[kind]);
         Some(self.members[at].number)
     }
@@ -323,8 +323,8 @@ impl<K: Copy + Ord> Selector<K> {
 
 /// Tells a selector the loads of its members.
 pub(crate) trait Loads<K> {
-    /// Returns which of the two kinds of load these are.
-    fn is_for_request(&self) -> bool;
+    /// Returns which kind of load these are: 0 for a message, and 1 for a request.
+    fn kind(&self) -> usize;
 
     /// Returns `None` for a member that cannot take the call.
     fn of(&self, member: K) -> Option<u64>;

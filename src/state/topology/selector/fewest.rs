@@ -74,15 +74,14 @@ impl Ranking {
         Some(relieved.filter_map(member_on).chain(others))
     }
 
-    /// Returns the place of the member with the least load, and among equals of the one whose turn for this `kind` of call comes first.
+    /// Returns the place of the member with the least load, and among equals of the one whose turn for this kind of call comes first.
     pub(super) fn first<K: Copy + Ord>(
         &mut self,
         members: &[Candidate<K>],
         start: usize,
-        kind: usize,
         loads: &impl Loads<K>,
     ) -> Option<usize> {
-        let ranks = Ranks { start, count: members.len() };
+        let (ranks, kind) = (Ranks { start, count: members.len() }, loads.kind());
         let key = |rank| {
             let member = &members[ranks.place(rank)];
             Some((loads.of(member.number)?, member.ties[kind].next()))

@@ -262,8 +262,8 @@ struct Model {
 }
 
 impl Loads<u32> for Model {
-    fn is_for_request(&self) -> bool {
-        !self.is_for_message
+    fn kind(&self) -> usize {
+        (!self.is_for_message).into()
     }
 
     fn of(&self, member: u32) -> Option<u64> {

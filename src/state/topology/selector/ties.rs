@@ -52,6 +52,7 @@ impl Default for Ties {
 impl Ties {
     pub(super) fn join(&mut self, weight: u32) -> Tie {
         self.phase = self.phase.wrapping_add(GOLDEN);
+        // A new member begins as one of the weight 0 that has missed no turn.
         let mut tie = Tie { next: u128::MAX, period: 0, phase: self.phase };
         self.reweigh(&mut tie, weight);
         tie
