@@ -17,10 +17,12 @@
 
 mod burst;
 mod joining;
+mod keys;
 mod sizes;
 
 use std::time::Duration;
 
+use self::keys::{keep_key_order, note_keyed_call, note_keyed_refusal};
 pub(super) use self::sizes::{check_addressable, check_memory, check_parts, check_size, size};
 pub(crate) use self::{burst::Bursting, joining::Picked};
 use super::closing::notices;
@@ -33,14 +35,13 @@ use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
-use crate::rng::fnv1a;
 use crate::state::Core;
 use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
-use crate::state::topology::{Topologies, Topology, handover, selection};
+use crate::state::topology::{Topologies, selection};
 use crate::wire::calls::{TIME_BYTES, millis};
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, Record, batch};
 
@@ -84,6 +85,7 @@ pub(crate) fn send_message(
     let connection = pick(core, to, parts, bytes, CallKind::Message)?;
     send_payload(core, connection, &record, parts, bytes, WhenFull::Refuse)
         .inspect_err(|error| note_keyed_refusal(core, to, connection, *error))?;
+    note_keyed_call(core, to, connection);
     Ok(connection)
 }
 
@@ -100,7 +102,9 @@ pub(crate) fn send_message_on(
     let implied_channel = peer_channel(core, to, parts, CallKind::Message)?.cloned();
     let record = message_record(to, implied_channel.as_ref());
     send_payload_outlined(core, index, &record, parts)
-        .inspect_err(|error| note_keyed_refusal(core, to, index, *error))
+        .inspect_err(|error| note_keyed_refusal(core, to, index, *error))?;
+    note_keyed_call(core, to, index);
+    Ok(())
 }
 
 #[inline]
@@ -204,13 +208,16 @@ fn request<const TAKES_PIECES: bool>(
     if let Err(error) = sent {
         core.requests.abandon(request);
         note_keyed_refusal(core, to, connection, error);
-    } else if let Some(picked) = core.table.get_mut(connection).filter(|_| is_timed) {
+        return Err(error);
+    }
+    note_keyed_call(core, to, connection);
+    if let Some(picked) = core.table.get_mut(connection).filter(|_| is_timed) {
         picked.queue.note_timed_request(now);
     }
-    if is_trial && sent.is_ok() {
+    if is_trial {
         places::begin_trial(core, connection);
     }
-    sent.map(|()| request)
+    Ok(request)
 }
 
 /// Returns the error for a request whose member is at the host's limit, and arranges for `Event::Writable`.
@@ -439,7 +446,7 @@ fn select(
     match destination {
         Destination::Connection(connection) => {
             if let Some((channel, key)) = to.keyed() {
-                keep_key_order(core, connection, channel, key, kind)?;
+                keep_key_order(core, connection, channel, key)?;
             }
             Ok(connection)
         }
@@ -474,49 +481,6 @@ fn refuse_channel_call(
         if needs_place { Obstacle::AllBusy } else { Obstacle::AllFull },
     );
     SendError::WouldBlock
-}
-
-/// Refuses a call by key while an earlier owner of the key has unfinished calls, which this call could overtake.
-/// Applies only if the host has asked for `keep_key_order`.
-fn keep_key_order(
-    core: &mut Core,
-    owner: ConnectionIx,
-    channel: &ChannelName,
-    key: &[u8],
-    kind: CallKind,
-) -> Result<(), SendError> {
-    let Core { table, topologies, requests, .. } = core;
-    let owner = table.get(owner).ok_or(LOST)?;
-    let topology = owner.topology;
-    let Topology { policy, end, handovers, .. } = topologies.get_mut(topology);
-    if !policy.keeps_key_order {
-        return Ok(());
-    }
-    let calls = handovers.entry(channel.clone()).or_default();
-    calls.follow(|| selection::serving(end, table, channel));
-    let call = (fnv1a(key), kind == CallKind::Message);
-    let Err(from) = calls.admit(call, owner, |it| handover::is_finished(table, requests, it)) else {
-        return Ok(());
-    };
-    let members = selection::digest(end, table, channel);
-    writable::note_refused(core, topology, channel, Obstacle::Moved { from, members });
-    Err(SendError::WouldBlock)
-}
-
-/// Remembers a call by key that its owner has refused. If the queue was full, the host must also get `Event::Writable` if the key
-/// moves to another owner before that queue has room.
-#[cold]
-fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
-    let Some((channel, _)) = to.keyed() else { return };
-    let Some(member @ &Connection { topology, id: owner, .. }) = core.table.get(index) else { return };
-    if let Some(calls) = core.topologies.get_mut(topology).handovers.get_mut(channel) {
-        calls.note_refusal(member);
-    }
-    if !matches!(error, SendError::WouldBlock) {
-        return;
-    }
-    let members = selection::digest(&core.topologies.get(topology).end, &core.table, channel);
-    writable::note_refused(core, topology, channel, Obstacle::OwnerFull { owner, members });
 }
 
 /// Accepts a record for which the caller has found room.

@@ -103,6 +103,25 @@ impl Scene {
         self.caller.turn();
     }
 
+    fn call(&mut self, number: u8, key: Option<u8>) {
+        self.caller.waiting.insert(number, (key, None));
+        self.caller.attempt(number);
+    }
+
+    fn set_weight(&mut self, worker: usize, weight: u32) {
+        self.workers[worker].engine.set_weight(&channel(), Weight::new(weight).unwrap());
+    }
+
+    /// Answers all requests and lets the woken calls try, for so many rounds.
+    fn work_off(&mut self, rounds: usize, dice: &mut Dice) {
+        for _ in 0..rounds {
+            (0..self.jobs.len()).for_each(|_| self.finish(0));
+            self.exchange();
+            while self.caller.run_one(dice).is_some() {}
+        }
+        self.exchange();
+    }
+
     fn finish(&mut self, job: usize) {
         let (at, token) = self.jobs.swap_remove(job);
         self.workers[at].engine.reply(token, &[]).unwrap();
@@ -119,8 +138,7 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
         for _ in 0..250 {
             match dice.roll(12) {
                 0..4 => {
-                    scene.caller.waiting.insert(made, ((dice.roll(3) > 0).then(|| dice.roll(5) as u8), None));
-                    scene.caller.attempt(made);
+                    scene.call(made, (dice.roll(3) > 0).then(|| dice.roll(5) as u8));
                     made += 1;
                 }
                 4..7 => _ = scene.caller.run_one(dice),
@@ -128,7 +146,7 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
                 10 if dice.roll(4) == 0 => {
                     let at = dice.roll(workers as u64) as usize;
                     weights[at] = 100 - weights[at];
-                    scene.workers[at].engine.set_weight(&channel(), Weight::new(weights[at]).unwrap());
+                    scene.set_weight(at, weights[at]);
                 }
                 _ => {}
             }
@@ -141,22 +159,50 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
                 );
             }
         }
-        scene
-            .workers
-            .iter_mut()
-            .for_each(|it| _ = it.engine.set_weight(&channel(), Weight::new(100).unwrap()));
-        for _ in 0..3 * usize::from(made) {
-            (0..scene.jobs.len()).for_each(|_| scene.finish(0));
-            scene.exchange();
-            while scene.caller.run_one(dice).is_some() {}
-        }
-        scene.exchange();
+        (0..workers).for_each(|at| scene.set_weight(at, 100));
+        scene.work_off(3 * usize::from(made), dice);
         assert_eq!(
             (scene.handled, scene.caller.queue.is_clear(&scene.caller.node.engine)),
             (made.into(), true),
             "seed {seed}"
         );
     }
+}
+
+/// Returns which of three workers owns each of the first 32 keys, if the last has this weight.
+fn owners(weight: u32) -> Vec<usize> {
+    let mut scene = Scene::new(3, 32, false);
+    scene.set_weight(2, weight);
+    scene.exchange();
+    for key in 0..32 {
+        scene.call(key, Some(key));
+        scene.exchange();
+    }
+    scene.jobs.iter().map(|(worker, _)| *worker).collect()
+}
+
+#[test]
+fn no_new_request_overtakes_a_waiting_one_whose_key_has_moved() {
+    let moves: Vec<_> = owners(0).into_iter().zip(owners(100)).collect();
+    let [first, second, staying] =
+        [(0, 2), (1, 2), (1, 1)].map(|wanted| moves.iter().position(|it| *it == wanted).unwrap() as u8);
+    let mut scene = Scene::new(3, 1, true);
+    scene.set_weight(2, 0);
+    scene.exchange();
+    for (number, key) in (0..).zip([first, second, first, second]) {
+        scene.call(number, Some(key));
+        scene.exchange();
+    }
+    scene.set_weight(2, 100);
+    scene.exchange();
+    // The old owner of the second key gets a later message, and then finishes that key's request.
+    scene.caller.node.engine.send(Target::Keyed(&channel(), &[staying]), &[b"later"]).unwrap();
+    scene.finish(1);
+    scene.exchange();
+    scene.call(4, Some(second));
+    scene.exchange();
+    scene.work_off(6, &mut Dice(0));
+    assert_eq!((scene.handled, scene.last[&second]), (5, 4));
 }
 
 /// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.

@@ -52,50 +52,37 @@ impl Handover {
         owners.filter(|old| old.id != owner).filter_map(|old| old.last).find(|last| !is_finished(*last))
     }
 
-    /// Notes that the next record to `owner` is a call with this hash of its key, and whether it is a message.
-    ///
-    /// # Errors
-    ///
-    /// The calls that an earlier owner of the key must finish first. Nothing is noted then.
-    pub(crate) fn admit(
+    /// Forgets the earlier sets whose calls are finished. Then returns the same as [`Self::awaited`], if `follow` has just been called.
+    pub(crate) fn check(
         &mut self,
-        (key, is_message): (u64, bool),
-        owner: &Connection,
+        key: u64,
+        owner: ConnectionId,
         is_finished: impl Fn(CallsSoFar) -> bool,
-    ) -> Result<(), CallsSoFar> {
+    ) -> Option<CallsSoFar> {
         self.earlier.retain_mut(|members| {
             for member in members.iter_mut() {
                 member.last.take_if(|last| is_finished(*last));
             }
             members.iter().any(|member| member.last.is_some())
         });
-        if !self.earlier.is_empty() {
-            self.awaited(key, owner.id, is_finished).map_or(Ok(()), Err)?;
-        }
-        self.note(owner, 1, is_message.into());
-        Ok(())
+        if self.earlier.is_empty() { None } else { self.awaited(key, owner, is_finished) }
     }
 
-    /// Notes that `owner` has refused the call that was just admitted. Otherwise its next call would take that place, and hold the key.
-    pub(crate) fn note_refusal(&mut self, owner: &Connection) {
-        self.note(owner, 0, 0);
-    }
-
-    /// Notes that the calls by key go as far as all calls to `owner`, and so many further records and messages.
-    fn note(&mut self, owner: &Connection, records: u64, messages: u64) {
+    /// Notes that the record which `owner` has just accepted is a call by key.
+    pub(crate) fn note(&mut self, owner: &Connection) {
         if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
-            let (serial, messages) = (owner.ledger.accepted + records, owner.ledger.messages + messages);
+            let (serial, messages) = (owner.ledger.accepted, owner.ledger.messages);
             member.last = Some(CallsSoFar { connection: owner.id, serial, messages });
         }
     }
 }
 
-/// Returns whether a peer has finished these calls, or is lost. The last may be one that was refused.
+/// Returns whether a peer has finished these calls, or is lost.
 pub(crate) fn is_finished(table: &Table, requests: &Requests, calls: CallsSoFar) -> bool {
     let Some(connection) = table.find(calls.connection).filter(|it| !it.has_ended()) else { return true };
     let ledger = &connection.ledger;
     let are_messages_handled = if connection.has_credit() || matches!(connection.side, Side::Loopback) {
-        ledger.confirmed.count() >= calls.messages.min(ledger.messages)
+        ledger.confirmed.count() >= calls.messages
     } else {
         ledger.is_acknowledged_until(calls.serial)
     };

@@ -1,6 +1,6 @@
 //! A key moves to another member: a refused call hears of it, and the calls of the key can keep their order.
 
-use wakeful::{Client, MeshNode, Pressure, SendError};
+use wakeful::{Client, MeshNode, Pressure, SendError, Target};
 use wakeful_testkit::channel;
 use wakeful_testkit::mesh::weight;
 use wakeful_testkit::ms;
@@ -40,6 +40,16 @@ const MOVES: [(&str, Cause); 5] = [
     }),
     ("off the list", |ends, other, _| ends[0].set_list(&[other])),
 ];
+
+fn request_by_key(caller: &mut End, way: Way) -> Result<(), SendError> {
+    let (mesh, channel) = (wakeful_testkit::mesh::mesh(), channel());
+    let to = if way.is_mesh {
+        Target::MeshKeyed(&mesh, &channel, b"key")
+    } else {
+        Target::Keyed(&channel, b"key")
+    };
+    caller.engine.request(to, &[b"?"], wakeful_testkit::s(600)).map(drop)
+}
 
 fn refuse(caller: &mut End) {
     assert_eq!(
@@ -105,16 +115,10 @@ fn a_moved_key_waits_until_its_old_owner_has_handled_the_earlier_messages() {
 fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
     for (way, is_lost) in TCP.into_iter().flat_map(|way| [(way, false), (way, true)]) {
         let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
-        let (mesh, channel) = (wakeful_testkit::mesh::mesh(), channel());
-        let to = if way.is_mesh {
-            wakeful::Target::MeshKeyed(&mesh, &channel, b"key")
-        } else {
-            wakeful::Target::Keyed(&channel, b"key")
-        };
         let old_owner = ends[0].send_by_key(b"key", 8).unwrap().connection;
-        ends[0].engine.request(to, &[b"?"], wakeful_testkit::s(600)).unwrap();
+        request_by_key(&mut ends[0], way).unwrap();
         ends[1].engine.set_pressure(Pressure::Running);
-        assert!(ends[1].engine.set_weight(&channel, weight(0)));
+        assert!(ends[1].engine.set_weight(&channel(), weight(0)));
         run(&mut ends, |ends| {
             pass(ends, ms(1));
             ends[0].send_by_key(b"key", 8).is_err()
@@ -134,6 +138,37 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
         run(&mut ends, |[caller, ..]| caller.host.writable == 1);
         ends[0].send_by_key(b"key", 8).unwrap();
         run(&mut ends, |[.., other]| other.host.messages == 1);
+    }
+}
+
+#[test]
+fn a_refused_call_makes_its_key_wait_for_no_other_call() {
+    for way in TCP {
+        let (mut ends, _) = group(
+            way,
+            |it| it.keep_key_order().requests_per_member_max(1),
+            |it| it.keep_key_order().requests_per_member_max(1),
+        );
+        let old_owner = ends[0].send_by_key(b"key", 8).unwrap().connection;
+        request_by_key(&mut ends[0], way).unwrap();
+        ends[1].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[0].engine.delivery().pending == 0 && ends[1].host.tokens.len() == 1
+        });
+        // The old owner handles neither the message before the refused call nor the one after it.
+        ends[1].engine.set_pressure(Pressure::Paused);
+        ends[0].engine.send(old_owner, &[b"before"]).unwrap();
+        assert_eq!(request_by_key(&mut ends[0], way), Err(SendError::WouldBlock));
+        ends[0].engine.send(old_owner, &[b"after"]).unwrap();
+        assert!(ends[1].engine.set_weight(&channel(), weight(0)));
+        ends[1].answer(1);
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[0].host.replies == 1 && ends[0].host.writable > 0
+        });
+        assert_eq!((request_by_key(&mut ends[0], way), ends[1].host.messages), (Ok(()), 2), "{way:?}");
+        run(&mut ends, |[.., other]| other.host.tokens.len() == 1);
     }
 }
 
