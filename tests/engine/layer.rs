@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wakeful::internal::{Goal, Rules, Ticket, WaitQueue};
-use wakeful::{Client, Event, OwnedEvent, ReplyToken, SendError, Server, Target, Weight, host_fn};
+use wakeful::{Client, Event, OwnedEvent, Pressure, ReplyToken, SendError, Server, Target, Weight, host_fn};
 use wakeful_testkit::{Dice, Node, any, channel, mute, rid, s, settle, transport, until};
 
 /// A caller whose requests are numbered, and have a key or go to any worker.
@@ -112,12 +112,17 @@ impl Scene {
         self.workers[worker].engine.set_weight(&channel(), Weight::new(weight).unwrap());
     }
 
-    /// Answers all requests and lets the woken calls try, for so many rounds.
+    /// Lets all records arrive, and then all woken calls try.
+    fn advance(&mut self, dice: &mut Dice) {
+        self.exchange();
+        while self.caller.run_one(dice).is_some() {}
+    }
+
+    /// Answers all requests and advances, for so many rounds.
     fn work_off(&mut self, rounds: usize, dice: &mut Dice) {
         for _ in 0..rounds {
             (0..self.jobs.len()).for_each(|_| self.finish(0));
-            self.exchange();
-            while self.caller.run_one(dice).is_some() {}
+            self.advance(dice);
         }
         self.exchange();
     }
@@ -186,7 +191,7 @@ fn no_new_request_overtakes_a_waiting_one_whose_key_has_moved() {
     let moves: Vec<_> = owners(0).into_iter().zip(owners(100)).collect();
     let [first, second, staying] =
         [(0, 2), (1, 2), (1, 1)].map(|wanted| moves.iter().position(|it| *it == wanted).unwrap() as u8);
-    let mut scene = Scene::new(3, 1, true);
+    let (mut scene, dice) = (Scene::new(3, 1, true), &mut Dice(0));
     scene.set_weight(2, 0);
     scene.exchange();
     for (number, key) in (0..).zip([first, second, first, second]) {
@@ -194,14 +199,15 @@ fn no_new_request_overtakes_a_waiting_one_whose_key_has_moved() {
         scene.exchange();
     }
     scene.set_weight(2, 100);
-    scene.exchange();
-    // The old owner of the second key gets a later message, and then finishes that key's request.
+    scene.advance(dice);
+    // The old owner of the second key finishes that key's request, but not a later message.
+    scene.workers[1].engine.set_pressure(Pressure::Paused);
     scene.caller.node.engine.send(Target::Keyed(&channel(), &[staying]), &[b"later"]).unwrap();
     scene.finish(1);
-    scene.exchange();
+    scene.advance(dice);
     scene.call(4, Some(second));
     scene.exchange();
-    scene.work_off(6, &mut Dice(0));
+    scene.work_off(6, dice);
     assert_eq!((scene.handled, scene.last[&second]), (5, 4));
 }
 
