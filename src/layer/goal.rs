@@ -17,12 +17,12 @@ use crate::protocol::hints;
 use crate::requests::RequestId;
 use crate::rng::fnv1a;
 use crate::state::Core;
-use crate::state::connection::sending::CallsSoFar;
 use crate::state::ids::TopologyIx;
 use crate::state::peer::ConnectionId;
 use crate::state::session_view::SessionId;
+use crate::state::topology::handover::Awaited;
 use crate::state::topology::routing::Target;
-use crate::state::topology::{Topology, handover, selection};
+use crate::state::topology::{Topology, selection};
 
 /// What a call waits for.
 #[derive(Debug, Clone, Copy)]
@@ -172,11 +172,11 @@ impl KeyedClass {
         hasher: &RandomState,
         key: u64,
         owner: Option<ConnectionId>,
-    ) -> (Route, Option<CallsSoFar>) {
+    ) -> (Route, Option<Awaited>) {
         let (topology, channel) = (self.members.topology(core), &self.members.channel);
-        let is_finished = |calls| handover::is_finished(&core.table, &core.requests, calls);
+        let state = (&core.table, &core.requests.held);
         let handovers = topology.and_then(|it| it.handovers.get(channel));
-        let awaited = owner.zip(handovers).and_then(|(owner, it)| it.awaited(key, owner, is_finished));
+        let awaited = owner.zip(handovers).and_then(|(owner, it)| it.awaited(state, key, owner));
         let line = LineId(hasher.hash_one((self.id, owner, awaited.is_some())));
         let member = owner.filter(|_| awaited.is_none()).map(Source::Connection);
         (Route { line, pool: self.pool, member, any_of: None }, awaited)

@@ -22,7 +22,7 @@ mod sizes;
 
 use std::time::Duration;
 
-use self::keys::{keep_key_order, note_keyed_call, note_keyed_refusal};
+use self::keys::{keep_key_order, note_keyed_message, note_keyed_refusal, note_keyed_request};
 pub(super) use self::sizes::{check_addressable, check_memory, check_parts, check_size, size};
 pub(crate) use self::{burst::Bursting, joining::Picked};
 use super::closing::notices;
@@ -85,7 +85,7 @@ pub(crate) fn send_message(
     let connection = pick(core, to, parts, bytes, CallKind::Message)?;
     send_payload(core, connection, &record, parts, bytes, WhenFull::Refuse)
         .inspect_err(|error| note_keyed_refusal(core, to, connection, *error))?;
-    note_keyed_call(core, to, connection);
+    note_keyed_message(core, to, connection);
     Ok(connection)
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn send_message_on(
     let record = message_record(to, implied_channel.as_ref());
     send_payload_outlined(core, index, &record, parts)
         .inspect_err(|error| note_keyed_refusal(core, to, index, *error))?;
-    note_keyed_call(core, to, index);
+    note_keyed_message(core, to, index);
     Ok(())
 }
 
@@ -193,7 +193,7 @@ fn request<const TAKES_PIECES: bool>(
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
     let now = core.call_time(called_at);
-    let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false, begun: now };
+    let position = Position { serial, number, begun: now, ..Position::default() };
     let request = core
         .requests
         .begin_at(connection.number(), now.plus(timeout), position)
@@ -210,7 +210,7 @@ fn request<const TAKES_PIECES: bool>(
         note_keyed_refusal(core, to, connection, error);
         return Err(error);
     }
-    note_keyed_call(core, to, connection);
+    note_keyed_request(core, to, connection, request);
     if let Some(picked) = core.table.get_mut(connection).filter(|_| is_timed) {
         picked.queue.note_timed_request(now);
     }

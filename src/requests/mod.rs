@@ -5,6 +5,7 @@ pub(crate) mod deadlines;
 pub(crate) mod followed;
 pub(crate) mod holds;
 pub(crate) mod incoming;
+pub(crate) mod keys;
 pub(crate) mod outgoing;
 pub(crate) mod overdue;
 pub(crate) mod overload;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::Full;
+use super::keys::{ChannelKey, HeldKeys};
 use super::overdue::{Overdue, Replies};
 use super::pending::{Pending, Quota};
 use super::streams::Consumer;
@@ -44,7 +45,7 @@ pub(crate) struct Position {
     pub(crate) serial: u64,
     /// Without the withdrawn ones, as far as they were applied.
     pub(crate) number: u64,
-    pub(crate) is_keyed: bool,
+    pub(crate) holds_key: bool,
     /// Whether the watermark of its time-out is read, so that a reply which is read now comes too late.
     pub(crate) is_late: bool,
     /// When its caller began to wait.
@@ -61,17 +62,19 @@ pub(crate) struct Requests {
     pub(crate) overdue: Overdue,
     /// The streamed requests, by their slots. An entry counts only while its key is pending, so other requests need not clear it.
     consumers: Vec<Option<(Key, Consumer)>>,
+    pub(crate) held: HeldKeys,
     engine: EngineNumber,
 }
 
 impl Requests {
     /// Allows `most` pending requests at a time.
-    pub(crate) const fn new(most: u32, engine: EngineNumber, overdue: Tracked<DeadlineQueue>) -> Self {
+    pub(crate) fn new(most: u32, engine: EngineNumber, overdue: Tracked<DeadlineQueue>) -> Self {
         Self {
             pending: Pending::new(most, Quota::All),
             deadlines: TimerQueue::new(),
             overdue: Overdue::new(overdue),
             consumers: Vec::new(),
+            held: HeldKeys::default(),
             engine,
         }
     }
@@ -132,6 +135,14 @@ impl Requests {
         self.consumers[at] = Some((key, Consumer::NEW));
     }
 
+    /// Lets a request that connection `owner` has just accepted hold its key until it ends.
+    pub(crate) fn hold(&mut self, id: RequestId, key: ChannelKey, owner: u32) {
+        if let Some((position, _)) = self.pending.get_mut(id.key) {
+            position.holds_key = true;
+            self.held.add(id.key.index(), key, owner);
+        }
+    }
+
     /// Returns the flow control of a pending request that takes pieces.
     #[inline]
     pub(crate) fn consumer(&mut self, id: RequestId) -> Option<&mut Consumer> {
@@ -168,7 +179,7 @@ impl Requests {
     /// number `owner`.
     pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Position)> {
         let (key, (position, _)) = self.pending.pop(owner)?;
-        self.deadlines.remove(key.index());
+        self.release(key, position);
         Some((self.id(key), position))
     }
 
@@ -202,14 +213,6 @@ impl Requests {
             .get(id.key)
             .filter(|_| id.engine == self.engine)
             .map(|(owner, (position, _))| (owner, *position))
-    }
-
-    /// Returns whether a request by key to a connection is pending, up to this serial.
-    pub(crate) fn has_keyed(&self, owner: u32, serial: u64) -> bool {
-        self.pending
-            .of(owner)
-            .take_while(|(position, _)| position.serial <= serial)
-            .any(|(position, _)| position.is_keyed)
     }
 
     /// Lowers the number of each request of a connection by what `withdrawn_before` returns for its serial.
@@ -262,9 +265,18 @@ impl Requests {
     /// Ends a request, and returns its connection.
     #[inline(always)]
     fn end(&mut self, key: Key) -> Option<u32> {
-        let (owner, _) = self.pending.remove(key)?;
-        self.deadlines.remove(key.index());
+        let (owner, (position, _)) = self.pending.remove(key)?;
+        self.release(key, position);
         Some(owner)
+    }
+
+    /// Frees what a request had besides its slot.
+    #[inline(always)]
+    fn release(&mut self, key: Key, position: Position) {
+        self.deadlines.remove(key.index());
+        if position.holds_key {
+            self.held.remove(key.index());
+        }
     }
 }
 

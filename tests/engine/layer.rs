@@ -211,6 +211,26 @@ fn no_new_request_overtakes_a_waiting_one_whose_key_has_moved() {
     assert_eq!((scene.handled, scene.last[&second]), (5, 4));
 }
 
+#[test]
+fn a_long_request_keeps_only_the_calls_of_its_own_key_waiting() {
+    let (mut scene, dice) = (Scene::new(2, 8, true), &mut Dice(0));
+    scene.set_weight(1, 0);
+    scene.exchange();
+    (0..2).for_each(|key| scene.call(key, Some(key)));
+    scene.set_weight(0, 0);
+    scene.set_weight(1, 100);
+    scene.exchange();
+    (0..3).for_each(|key| scene.call(2 + key, Some(key)));
+    let waiting = |scene: &Scene| scene.caller.waiting.keys().copied().collect::<Vec<_>>();
+    scene.advance(dice);
+    assert_eq!(waiting(&scene), [2, 3]);
+    scene.finish(1);
+    scene.advance(dice);
+    assert_eq!(waiting(&scene), [2]);
+    scene.work_off(2, dice);
+    assert_eq!(scene.handled, 5);
+}
+
 /// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.
 fn wait_for_the_dials(timeout: Duration) -> Duration {
     let new = || Node::of(transport::direct().build().unwrap());

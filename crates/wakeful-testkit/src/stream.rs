@@ -227,14 +227,20 @@ impl End {
         self.call(|engine, to| engine.send(to, &[&part])).map(|()| self.sent += 1)
     }
 
-    pub fn send_by_key(&mut self, key: &[u8], bytes: usize) -> Result<Receipt, SendError> {
-        let (mesh, channel, part) = (mesh(), channel(), numbered(self.sent, bytes));
+    /// Makes a call with a key to the usual channel.
+    pub fn call_by_key<T>(&mut self, key: &[u8], call: impl FnOnce(&mut Engine, Target<'_>) -> T) -> T {
+        let (mesh, channel) = (mesh(), channel());
         let to = if self.way.is_mesh {
             Target::MeshKeyed(&mesh, &channel, key)
         } else {
             Target::Keyed(&channel, key)
         };
-        self.engine.send_with_receipt(to, &[&part]).inspect(|_| self.sent += 1)
+        call(&mut self.engine, to)
+    }
+
+    pub fn send_by_key(&mut self, key: &[u8], bytes: usize) -> Result<Receipt, SendError> {
+        let part = numbered(self.sent, bytes);
+        self.call_by_key(key, |engine, to| engine.send_with_receipt(to, &[&part])).inspect(|_| self.sent += 1)
     }
 
     /// Sends until `total` messages are accepted, or until `WouldBlock`.

@@ -14,6 +14,7 @@
 //! again with its old ticket if it ever tries.
 
 mod grants;
+mod groups;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
@@ -21,7 +22,8 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-use super::goal::{Filing, Goal, KeyedClass, LineId, Need, Route};
+use self::groups::Group;
+use super::goal::{Filing, Goal, LineId, Need, Route};
 use super::source::Source;
 use super::start::Start;
 use crate::clock::RealTime;
@@ -29,10 +31,7 @@ use crate::engine::Engine;
 use crate::error::{NoRoute, SendError};
 use crate::host::{Event, SessionEvent};
 use crate::state::Core;
-use crate::state::connection::Connection;
-use crate::state::connection::sending::CallsSoFar;
-use crate::state::peer::ConnectionId;
-use crate::state::topology::{handover, selector};
+use crate::state::topology::handover::Awaited;
 
 /// How the callers of a layer behave.
 #[derive(Debug, Clone, Copy)]
@@ -79,16 +78,6 @@ struct Line {
     /// The engine's last refusal.
     error: SendError,
     obstacle: Option<Obstacle>,
-}
-
-/// The waiting calls of one [`KeyedClass`], and what their lines follow from.
-struct Group {
-    class: KeyedClass,
-    waiters: usize,
-    digest: u64,
-    /// The members with that digest. An owner is found far quicker here than in the engine's table.
-    hashes: Vec<(u64, ConnectionId)>,
-    awaited: Vec<CallsSoFar>,
 }
 
 /// The waiting calls of one engine. `W` is what its layer needs to wake one.
@@ -264,44 +253,19 @@ impl<W: Clone> WaitQueue<W> {
         }
     }
 
-    /// Returns the present route. Older calls with the same key must be in its line by then.
-    fn route(&mut self, core: &Core, filing: &Filing) -> (Route, Option<CallsSoFar>) {
-        match filing {
-            Filing::Fixed(route) => (route.clone(), None),
-            Filing::Keyed(class, key) => {
-                // Between turns, a member can only leave. That moves no key of the others.
-                let takes_work = |id| core.table.find(id).is_some_and(Connection::takes_work);
-                let group = self.groups.get(&class.id).filter(|it| it.awaited.is_empty());
-                let owner = group.and_then(|it| it.owner(*key)).filter(|id| takes_work(*id)).or_else(|| {
-                    self.follow_owners(core, class.id);
-                    class.owner(core, *key)
-                });
-                class.route(core, &self.hasher, *key, owner)
-            }
-        }
-    }
-
     fn join(
         &mut self,
         core: &Core,
         ticket: &mut Option<Ticket>,
-        (goal, filing, route, awaited): (Goal<'_>, Filing, Route, Option<CallsSoFar>),
+        (goal, filing, route, awaited): (Goal<'_>, Filing, Route, Option<Awaited>),
         waker: &W,
     ) -> Ticket {
         self.issued += 1;
         let (ticket, mut key) = (*ticket.get_or_insert(Ticket(self.issued)), None);
         if let Filing::Keyed(class, hash) = filing {
             key = Some((class.id, hash));
-            let new = || Group {
-                digest: class.members.digest(core),
-                hashes: class.members.hashes(core),
-                class,
-                waiters: 0,
-                awaited: Vec::new(),
-            };
-            let group = self.groups.entry(key.unwrap_or_default().0).or_insert_with(new);
-            group.waiters += 1;
-            group.note_awaited(awaited);
+            let group = self.groups.entry(class.id).or_insert_with(|| Group::new(core, class));
+            group.add((hash, ticket), awaited);
         }
         let is_call = !matches!(goal, Goal::Change);
         self.calls += usize::from(is_call);
@@ -337,10 +301,8 @@ impl<W: Clone> WaitQueue<W> {
         let waiter = self.take_from_line(ticket)?;
         self.woken.remove(&ticket);
         self.calls -= usize::from(waiter.is_call);
-        let (class, _) = waiter.key?;
-        let group = self.groups.get_mut(&class)?;
-        group.waiters -= 1;
-        if group.waiters == 0 {
+        let (class, key) = waiter.key?;
+        if self.groups.get_mut(&class)?.remove((key, ticket)) {
             self.groups.remove(&class);
         }
         Some(())
@@ -403,6 +365,7 @@ impl<W: Clone> WaitQueue<W> {
         self.follow_places(core);
         for class in self.groups.keys().copied().collect::<SmallVec<_, 4>>() {
             self.follow_owners(core, class);
+            self.follow_handovers(core, class, ..);
         }
         if self.look_at.take_if(|at| *at <= core.clock.now()).is_some() {
             self.look();
@@ -426,34 +389,6 @@ impl<W: Clone> WaitQueue<W> {
             };
             for (_, line) in self.blocked.iter().filter(has_place).copied().collect::<SmallVec<_, 8>>() {
                 self.unblock_line(line);
-            }
-        }
-    }
-
-    /// Files the calls of a class anew, if a key can have moved.
-    fn follow_owners(&mut self, core: &Core, class: u64) {
-        let Some(group) = self.groups.get_mut(&class) else { return };
-        let has_changed =
-            std::mem::replace(&mut group.digest, group.class.members.digest(core)) != group.digest;
-        if !has_changed
-            && !group.awaited.iter().any(|it| handover::is_finished(&core.table, &core.requests, *it))
-        {
-            return;
-        }
-        group.awaited.clear();
-        group.hashes = group.class.members.hashes(core);
-        let keys = self
-            .waiters
-            .iter()
-            .filter_map(|(ticket, it)| Some((*ticket, it.key.filter(|key| key.0 == class)?.1)));
-        let route = |(ticket, key)| {
-            let (route, awaited) = group.class.route(core, &self.hasher, key, group.owner(key));
-            group.note_awaited(awaited);
-            (ticket, route)
-        };
-        for (ticket, route) in keys.map(route).collect::<Vec<_>>() {
-            if let Some(waiter) = self.take_from_line(ticket) {
-                self.insert(ticket, waiter, route);
             }
         }
     }
@@ -500,16 +435,5 @@ impl<W: Clone> WaitQueue<W> {
         }
         let at = self.look_at.map(RealTime::as_clock).into_iter().chain(self.start.due_at()).min()?;
         Some(engine.core_ref().clock.instant(at))
-    }
-}
-
-impl Group {
-    fn owner(&self, key: u64) -> Option<ConnectionId> {
-        self.hashes.iter().max_by_key(|(hash, _)| selector::score(key, *hash)).map(|(_, id)| *id)
-    }
-
-    fn note_awaited(&mut self, calls: Option<CallsSoFar>) {
-        let new = calls.filter(|calls| !self.awaited.contains(calls));
-        self.awaited.extend(new);
     }
 }

@@ -5,13 +5,15 @@ use super::LOST;
 use crate::error::SendError;
 use crate::name::ChannelName;
 use crate::protocol::transfer::writable;
+use crate::requests::RequestId;
 use crate::rng::fnv1a;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::sending::Obstacle;
 use crate::state::ids::ConnectionIx;
+use crate::state::topology::handover::{Awaited, Handover};
 use crate::state::topology::routing::Target;
-use crate::state::topology::{Topology, handover, selection};
+use crate::state::topology::{Topology, selection};
 
 /// Refuses a call by key while an earlier owner of the key has unfinished calls, which this call could overtake.
 /// Applies only if the host has asked for `keep_key_order`.
@@ -27,24 +29,42 @@ pub(super) fn keep_key_order(
     if !policy.keeps_key_order {
         return Ok(());
     }
-    let calls = handovers.entry(channel.clone()).or_default();
-    calls.follow(|| selection::serving(end, table, channel));
-    let Some(from) = calls.check(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
+    let handover = handovers.entry(channel.clone()).or_insert_with(|| Handover::new(topology, channel));
+    let serving = || selection::serving(end, table, channel);
+    let Some(awaited) = handover.check((table, &requests.held), serving, fnv1a(key), owner) else {
         return Ok(());
     };
     let members = selection::digest(end, table, channel);
-    writable::note_refused(core, topology, channel, Obstacle::Moved { from, members });
+    let obstacle = match awaited {
+        Awaited::Messages(messages) => Obstacle::Unconfirmed { messages, members },
+        Awaited::Requests(key, _) => {
+            requests.held.await_release(key);
+            Obstacle::Held { releases: requests.held.releases(), members }
+        }
+    };
+    writable::note_refused(core, topology, channel, obstacle);
     Err(SendError::WouldBlock)
 }
 
-/// Remembers a call that this connection has just accepted, if it has a key whose order must be kept.
+/// Remembers a message that this connection has just accepted, if it has a key whose order must be kept.
 #[inline]
-pub(super) fn note_keyed_call(core: &mut Core, to: Target<'_>, index: ConnectionIx) {
+pub(super) fn note_keyed_message(core: &mut Core, to: Target<'_>, index: ConnectionIx) {
     if let Some((channel, _)) = to.keyed()
         && let Some(owner) = core.table.get(index)
-        && let Some(calls) = core.topologies.get_mut(owner.topology).handovers.get_mut(channel)
+        && let Some(handover) = core.topologies.get_mut(owner.topology).handovers.get_mut(channel)
     {
-        calls.note(owner);
+        handover.note_message(owner);
+    }
+}
+
+/// Does the same for a request.
+#[inline]
+pub(super) fn note_keyed_request(core: &mut Core, to: Target<'_>, index: ConnectionIx, request: RequestId) {
+    if let Some((channel, key)) = to.keyed()
+        && let Some(owner) = core.table.get(index)
+        && let Some(handover) = core.topologies.get(owner.topology).handovers.get(channel)
+    {
+        core.requests.hold(request, handover.key(fnv1a(key)), index.number());
     }
 }
 

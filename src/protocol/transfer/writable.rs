@@ -109,7 +109,7 @@ fn report_cleared(core: &mut Core, topology: TopologyIx, channel: &ChannelName, 
         }
         // The owner is gone, and its end has emitted the event.
         Obstacle::OwnerFull { .. } => {}
-        Obstacle::AllFull | Obstacle::AllBusy | Obstacle::Moved { .. } => {
+        Obstacle::AllFull | Obstacle::AllBusy | Obstacle::Unconfirmed { .. } | Obstacle::Held { .. } => {
             core.emit(HostEvent::ChannelWritable(
                 core.topologies.get(topology).name.clone(),
                 channel.clone(),
@@ -142,8 +142,11 @@ fn still_blocks(
         Obstacle::OwnerFull { owner, members } => {
             table.find(owner).is_some_and(Connection::awaits_writable) && digest() == members
         }
-        Obstacle::Moved { from, members } => {
-            !handover::is_finished(table, &core.requests, from) && digest() == members
+        Obstacle::Unconfirmed { messages, members } => {
+            !handover::are_finished(table, messages) && digest() == members
+        }
+        Obstacle::Held { releases, members } => {
+            core.requests.held.releases() == releases && digest() == members
         }
     }
 }

@@ -23,8 +23,10 @@ pub(crate) enum Obstacle {
     AllBusy,
     /// The owner of the key had no room.
     OwnerFull { owner: ConnectionId, members: u64 },
-    /// The key has moved, and its old owner has not finished.
-    Moved { from: CallsSoFar, members: u64 },
+    /// The key has moved, and its old owner has not finished these messages.
+    Unconfirmed { messages: MessagesSoFar, members: u64 },
+    /// The key has moved, and its old owner has requests with it. So many awaited keys had been released then.
+    Held { releases: u64, members: u64 },
 }
 
 /// A channel on which calls were refused.
@@ -35,13 +37,13 @@ pub(crate) struct Refused {
     pub(crate) obstacles: SmallVec<Obstacle, 8>,
 }
 
-/// The calls on a connection up to some point.
+/// The messages on a connection up to one of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CallsSoFar {
+pub(crate) struct MessagesSoFar {
     pub(crate) connection: ConnectionId,
-    /// The records up to that point, and the messages among them.
+    /// The position of the last among all records.
     pub(crate) serial: u64,
-    pub(crate) messages: u64,
+    pub(crate) count: u64,
 }
 
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! A key moves to another member: a refused call hears of it, and the calls of the key can keep their order.
 
-use wakeful::{Client, MeshNode, Pressure, SendError, Target};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{Client, MeshNode, Pressure, RequestId, SendError};
 use wakeful_testkit::channel;
 use wakeful_testkit::mesh::weight;
 use wakeful_testkit::ms;
@@ -41,14 +42,35 @@ const MOVES: [(&str, Cause); 5] = [
     ("off the list", |ends, other, _| ends[0].set_list(&[other])),
 ];
 
-fn request_by_key(caller: &mut End, way: Way) -> Result<(), SendError> {
-    let (mesh, channel) = (wakeful_testkit::mesh::mesh(), channel());
-    let to = if way.is_mesh {
-        Target::MeshKeyed(&mesh, &channel, b"key")
-    } else {
-        Target::Keyed(&channel, b"key")
-    };
-    caller.engine.request(to, &[b"?"], wakeful_testkit::s(600)).map(drop)
+fn request_by_key(caller: &mut End, key: &[u8]) -> Result<RequestId, SendError> {
+    caller.call_by_key(key, |engine, to| engine.request(to, &[b"?"], wakeful_testkit::s(600)))
+}
+
+/// Returns a caller that keeps the order of keys, a server that owns all keys, and one of the weight 0.
+fn lone_owner(way: Way, has_flow_control: bool) -> [End; 3] {
+    let [(owner, first), (mut other, second)] = [(); 2].map(|()| way.receiver());
+    assert!(other.engine.set_weight(&channel(), weight(0)));
+    let caller = way.end(transport::builder(seeded()).flow_control(has_flow_control).build().unwrap());
+    ready([
+        caller.dialling_as(&[first, second], Client::keep_key_order, MeshNode::keep_key_order),
+        owner,
+        other,
+    ])
+}
+
+/// Moves all keys from the [`lone_owner`] to the other server.
+fn move_all_keys(ends: &mut [End; 3]) {
+    assert!(ends[1].engine.set_weight(&channel(), weight(0)));
+    assert!(ends[2].engine.set_weight(&channel(), weight(100)));
+    settle(ends);
+}
+
+/// Turns all ends until nothing is on its way. No time passes.
+fn settle(ends: &mut [End; 3]) {
+    wakeful_testkit::settle_by(|| {
+        ends.iter_mut().for_each(End::turn);
+        ends.iter_mut().any(|end| wakeful_testkit::is_busy(&mut end.engine))
+    });
 }
 
 fn refuse(caller: &mut End) {
@@ -116,7 +138,7 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
     for (way, is_lost) in TCP.into_iter().flat_map(|way| [(way, false), (way, true)]) {
         let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
         let old_owner = ends[0].send_by_key(b"key", 8).unwrap().connection;
-        request_by_key(&mut ends[0], way).unwrap();
+        request_by_key(&mut ends[0], b"key").unwrap();
         ends[1].engine.set_pressure(Pressure::Running);
         assert!(ends[1].engine.set_weight(&channel(), weight(0)));
         run(&mut ends, |ends| {
@@ -150,7 +172,7 @@ fn a_refused_call_makes_its_key_wait_for_no_other_call() {
             |it| it.keep_key_order().requests_per_member_max(1),
         );
         let old_owner = ends[0].send_by_key(b"key", 8).unwrap().connection;
-        request_by_key(&mut ends[0], way).unwrap();
+        request_by_key(&mut ends[0], b"key").unwrap();
         ends[1].engine.set_pressure(Pressure::Running);
         run(&mut ends, |ends| {
             pass(ends, ms(1));
@@ -159,7 +181,7 @@ fn a_refused_call_makes_its_key_wait_for_no_other_call() {
         // The old owner handles neither the message before the refused call nor the one after it.
         ends[1].engine.set_pressure(Pressure::Paused);
         ends[0].engine.send(old_owner, &[b"before"]).unwrap();
-        assert_eq!(request_by_key(&mut ends[0], way), Err(SendError::WouldBlock));
+        assert_eq!(request_by_key(&mut ends[0], b"key"), Err(SendError::WouldBlock));
         ends[0].engine.send(old_owner, &[b"after"]).unwrap();
         assert!(ends[1].engine.set_weight(&channel(), weight(0)));
         ends[1].answer(1);
@@ -167,7 +189,7 @@ fn a_refused_call_makes_its_key_wait_for_no_other_call() {
             pass(ends, ms(1));
             ends[0].host.replies == 1 && ends[0].host.writable > 0
         });
-        assert_eq!((request_by_key(&mut ends[0], way), ends[1].host.messages), (Ok(()), 2), "{way:?}");
+        assert_eq!((request_by_key(&mut ends[0], b"key").err(), ends[1].host.messages), (None, 2), "{way:?}");
         run(&mut ends, |[.., other]| other.host.tokens.len() == 1);
     }
 }
@@ -217,5 +239,48 @@ fn a_long_poll_without_a_key_holds_no_key() {
             "after {:?}",
             ends[0].now - begin
         );
+    }
+}
+
+#[test]
+fn each_kind_of_call_holds_its_key_back_once_that_has_moved() {
+    type Call = fn(&mut End) -> Result<(), SendError>;
+    let calls: [(&str, Call); 4] = [
+        ("a large message", |it| it.call_by_key(b"key", |engine, to| engine.send(to, &[&vec![0; 70_000]]))),
+        ("a message in an open batch", |it| {
+            it.burst(2);
+            it.call_by_key(b"key", |engine, to| engine.send(to, &[&2_u64.to_le_bytes()]))
+        }),
+        ("a message with a receipt", |it| it.send_by_key(b"key", 8).map(drop)),
+        ("a request", |it| request_by_key(it, b"key").map(drop)),
+    ];
+    for (way, (name, call)) in TCP.into_iter().flat_map(|way| calls.map(|it| (way, it))) {
+        let mut ends = lone_owner(way, true);
+        ends[1].engine.set_pressure(Pressure::Paused);
+        call(&mut ends[0]).unwrap();
+        move_all_keys(&mut ends);
+        assert_eq!(ends[0].send_by_key(b"key", 8), Err(SendError::WouldBlock), "{way:?}, {name}");
+        assert_eq!(request_by_key(&mut ends[0], b"key"), Err(SendError::WouldBlock), "{way:?}, {name}");
+    }
+}
+
+#[test]
+fn a_request_holds_only_its_own_key_until_the_last_of_that_key_has_ended() {
+    for (way, has_flow_control) in TCP.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+        let mut ends = lone_owner(way, has_flow_control);
+        let keys: [&[u8]; 4] = [b"long", b"key", b"key", b"other"];
+        let [_, first, second, other] = keys.map(|key| request_by_key(&mut ends[0], key).unwrap());
+        ends[0].send(8).unwrap();
+        move_all_keys(&mut ends);
+        request_by_key(&mut ends[0], b"new").unwrap();
+        assert_eq!(request_by_key(&mut ends[0], b"key"), Err(SendError::WouldBlock));
+        for (request, writable) in [(other, 0), (second, 0), (first, 1)] {
+            assert!(ends[0].engine.cancel(request));
+            settle(&mut ends);
+            assert_eq!(ends[0].host.writable, writable, "{way:?}");
+        }
+        request_by_key(&mut ends[0], b"key").unwrap();
+        assert_eq!(request_by_key(&mut ends[0], b"long"), Err(SendError::WouldBlock));
+        run(&mut ends, |[.., other]| other.host.tokens.len() == 2);
     }
 }

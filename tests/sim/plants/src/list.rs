@@ -228,7 +228,14 @@ pub const PLANTS: &[Plant] = &[
         text: "_ if !core.host.state.admits() => false,",
         by: "Obstacle::OwnerFull { .. } if PLANTED => true, _ if !core.host.state.admits() => false,",
     },
-    // A key moves while its old owner still has its calls.
+    // A key moves while its old owner still has its requests.
+    Plant {
+        name: "unheld-key",
+        file: "state/topology/handover.rs",
+        text: "|holder| *holder != owner",
+        by: "|holder| !PLANTED && *holder != owner",
+    },
+    // A key moves while its old owner still has its messages.
     Plant {
         name: "hasty-key",
         file: "state/topology/handover.rs",

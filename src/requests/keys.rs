@@ -1,0 +1,65 @@
+//! Which connection *holds* a key: has pending requests with it. Only keys whose order must be kept are listed. A key has one holder at
+//! most, because no other connection gets a call with it meanwhile.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+/// A key on one channel of one registration. The names are hashes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(crate) struct ChannelKey {
+    pub(crate) registration: u32,
+    pub(crate) channel: u64,
+    pub(crate) key: u64,
+}
+
+#[derive(Debug)]
+struct Hold {
+    holder: u32,
+    requests: u32,
+    /// Whether a call was refused because of this hold.
+    is_awaited: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HeldKeys {
+    holds: HashMap<ChannelKey, Hold>,
+    /// The key of each request, by its slot.
+    keys: Vec<ChannelKey>,
+    releases: u64,
+}
+
+impl HeldKeys {
+    /// Returns the number of the connection that holds a key.
+    pub(crate) fn holder(&self, key: ChannelKey) -> Option<u32> {
+        self.holds.get(&key).map(|hold| hold.holder)
+    }
+
+    /// Lets the end of a key's hold count in [`Self::releases`].
+    pub(crate) fn await_release(&mut self, key: ChannelKey) {
+        self.holds.entry(key).and_modify(|hold| hold.is_awaited = true);
+    }
+
+    /// Returns how many awaited holds have ended.
+    pub(crate) fn releases(&self) -> u64 {
+        self.releases
+    }
+
+    pub(super) fn add(&mut self, slot: u32, key: ChannelKey, holder: u32) {
+        let slot = slot as usize;
+        self.keys.resize(self.keys.len().max(slot + 1), ChannelKey::default());
+        self.keys[slot] = key;
+        let hold = self.holds.entry(key).or_insert(Hold { holder, requests: 0, is_awaited: false });
+        debug_assert_eq!(hold.holder, holder);
+        hold.requests += 1;
+    }
+
+    /// Removes the request that was added with this slot.
+    #[inline(never)]
+    pub(super) fn remove(&mut self, slot: u32) {
+        let Entry::Occupied(mut hold) = self.holds.entry(self.keys[slot as usize]) else { return };
+        hold.get_mut().requests -= 1;
+        if hold.get().requests == 0 {
+            self.releases += u64::from(hold.remove().is_awaited);
+        }
+    }
+}
