@@ -38,9 +38,10 @@ macro_rules! makes_calls {
     ($end:ident) => {
         impl $end {
             /// Keeps the calls of each key in order when the key moves to another server or node. A call with a moved
-            /// key then fails with `WouldBlock` until the old owner has finished, or is lost: this host's requests with
-            /// that key must have ended, and its messages must be confirmed, up to the last one by any key on this channel.
-            /// [`Event::Writable`](crate::Event::Writable) follows. By default a moved key goes to its new owner at once.
+            /// key then fails with `WouldBlock` until the old owner has finished, or is lost. The requests with that key must
+            /// have ended. The old owner must also have confirmed this host's messages, up to the last one by any key of the channel.
+            /// [`Event::Writable`](crate::Event::Writable) follows, for one key or for several. By default a moved key goes to
+            /// its new owner at once.
             ///
             /// If the old owner has no flow control, its answer to the next probe counts as the confirmation. A
             /// request also ends by `cancel` or a time-out, and the old owner may still handle it afterwards unless

@@ -1,6 +1,7 @@
 //! Which connection *holds* a key: has pending requests with it. Only keys whose order must be kept are listed. A key has one holder at
 //! most, because no other connection gets a call with it meanwhile.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
@@ -16,8 +17,8 @@ pub(crate) struct ChannelKey {
 struct Hold {
     holder: u32,
     requests: u32,
-    /// Whether a call was refused because of this hold.
-    is_awaited: bool,
+    /// Whether a call has had to wait because of this hold.
+    is_awaited: Cell<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -35,8 +36,8 @@ impl HeldKeys {
     }
 
     /// Lets the end of a key's hold count in [`Self::releases`].
-    pub(crate) fn await_release(&mut self, key: ChannelKey) {
-        self.holds.entry(key).and_modify(|hold| hold.is_awaited = true);
+    pub(crate) fn await_release(&self, key: ChannelKey) {
+        self.holds.get(&key).inspect(|hold| hold.is_awaited.set(true));
     }
 
     /// Returns how many awaited holds have ended.
@@ -48,7 +49,8 @@ impl HeldKeys {
         let slot = slot as usize;
         self.keys.resize(self.keys.len().max(slot + 1), ChannelKey::default());
         self.keys[slot] = key;
-        let hold = self.holds.entry(key).or_insert(Hold { holder, requests: 0, is_awaited: false });
+        let hold =
+            self.holds.entry(key).or_insert(Hold { holder, requests: 0, is_awaited: Cell::new(false) });
         debug_assert_eq!(hold.holder, holder);
         hold.requests += 1;
     }
@@ -59,7 +61,7 @@ impl HeldKeys {
         let Entry::Occupied(mut hold) = self.holds.entry(self.keys[slot as usize]) else { return };
         hold.get_mut().requests -= 1;
         if hold.get().requests == 0 {
-            self.releases += u64::from(hold.remove().is_awaited);
+            self.releases += u64::from(hold.remove().is_awaited.get());
         }
     }
 }

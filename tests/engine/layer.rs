@@ -231,6 +231,47 @@ fn a_long_request_keeps_only_the_calls_of_its_own_key_waiting() {
     assert_eq!(scene.handled, 5);
 }
 
+/// Returns a scene whose first worker has no place, and owns the key 0 until the caller reads the second worker's weight.
+/// `before` runs ahead of that change.
+fn unread_move(keeps_key_order: bool, before: fn(&mut Scene)) -> Scene {
+    let mut scene = Scene::new(2, 1, keeps_key_order);
+    scene.set_weight(1, 0);
+    scene.exchange();
+    scene.call(0, Some(1));
+    scene.exchange();
+    before(&mut scene);
+    scene.set_weight(0, 0);
+    scene.set_weight(1, 100);
+    settle(&mut scene.workers.iter_mut().collect::<Vec<_>>());
+    wakeful_testkit::arrive();
+    wakeful_testkit::spend(Duration::from_millis(2));
+    scene
+}
+
+#[test]
+fn a_call_goes_on_if_its_own_refusal_has_read_that_its_key_moves() {
+    for keeps_key_order in [false, true] {
+        let mut scene = unread_move(keeps_key_order, |_| {});
+        scene.call(1, Some(0));
+        assert_eq!(scene.caller.waiting.len(), 1);
+        scene.advance(&mut Dice(0));
+        scene.exchange();
+        assert_eq!(scene.handled, 2);
+    }
+}
+
+#[test]
+fn a_call_keeps_its_turn_if_its_own_refusal_has_read_that_its_key_moves() {
+    let mut scene = unread_move(true, |scene| scene.call(1, Some(0)));
+    let Caller { queue, node, .. } = &mut scene.caller;
+    queue.follow_change(&mut node.engine);
+    scene.caller.attempt(1);
+    scene.call(2, Some(0));
+    assert_eq!(scene.caller.waiting.len(), 2);
+    scene.work_off(4, &mut Dice(0));
+    assert_eq!((scene.handled, scene.last[&0]), (3, 2));
+}
+
 /// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.
 fn wait_for_the_dials(timeout: Duration) -> Duration {
     let new = || Node::of(transport::direct().build().unwrap());

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
 use super::{Ticket, WaitQueue};
+use crate::clock::RealTime;
 use crate::layer::goal::{Filing, KeyedClass, Route};
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::sending::MessagesSoFar;
 use crate::state::peer::ConnectionId;
-use crate::state::topology::handover::Awaited;
+use crate::state::topology::handover::{self, Awaited};
 use crate::state::topology::selector;
 
-/// A waiting call, after the hash of its key.
+/// A waiting call: the hash of its key, by which it is sorted, and its ticket.
 type Call = (u64, Ticket);
 
 /// The waiting calls of one [`KeyedClass`], and what their lines follow from.
@@ -21,14 +23,21 @@ pub(super) struct Group {
     digest: u64,
     /// The members with that digest. An owner is found far quicker here than in the engine's table.
     hashes: Vec<(u64, ConnectionId)>,
+    /// The engine's last poll when the digest was last compared.
+    polled_at: RealTime,
     /// The calls that wait for an earlier owner of their key.
     awaiting: BTreeMap<Call, Awaited>,
+    /// None of them can go on until one of these is finished, or the engine's count of released keys differs.
+    messages: Vec<MessagesSoFar>,
+    releases: u64,
 }
 
 impl Group {
     pub(super) fn new(core: &Core, class: KeyedClass) -> Self {
         let (digest, hashes) = (class.members.digest(core), class.members.hashes(core));
-        Self { class, waiters: 0, digest, hashes, awaiting: BTreeMap::new() }
+        let (polled_at, releases) = (core.sending.polled_at, core.requests.held.releases());
+        let (awaiting, messages) = Default::default();
+        Self { class, waiters: 0, digest, hashes, polled_at, awaiting, messages, releases }
     }
 
     pub(super) fn add(&mut self, call: Call, awaited: Option<Awaited>) {
@@ -44,10 +53,22 @@ impl Group {
     }
 
     fn note_awaited(&mut self, call: Call, awaited: Option<Awaited>) {
+        if let Some(Awaited::Messages(messages)) = awaited
+            && !self.messages.contains(&messages)
+        {
+            self.messages.push(messages);
+        }
         match awaited {
             Some(awaited) => self.awaiting.insert(call, awaited),
             None => self.awaiting.remove(&call),
         };
+    }
+
+    /// Returns the owner of a key, unless it can have changed. A member joins only at a poll, which a blocked call makes even between turns,
+    /// or before a `follow_change`. One that leaves moves no key of the others.
+    fn present_owner(&self, core: &Core, key: u64) -> Option<ConnectionId> {
+        let owner = self.owner(key).filter(|_| self.polled_at == core.sending.polled_at)?;
+        core.table.find(owner).is_some_and(Connection::takes_work).then_some(owner)
     }
 
     fn owner(&self, key: u64) -> Option<ConnectionId> {
@@ -62,20 +83,21 @@ impl<W: Clone> WaitQueue<W> {
             Filing::Fixed(route) => return (route.clone(), None),
             Filing::Keyed(class, key) => (class, *key),
         };
-        // Since the last `follow` or `follow_change`, a member can only have left. That moves no key of the others.
-        let takes_work = |id: &ConnectionId| core.table.find(*id).is_some_and(Connection::takes_work);
-        let owner =
-            self.groups.get(&class.id).and_then(|it| it.owner(key)).filter(takes_work).or_else(|| {
-                self.follow_owners(core, class.id);
-                class.owner(core, key)
-            });
-        self.follow_handovers(core, class.id, (key, Ticket(0))..=(key, Ticket(u64::MAX)));
-        class.route(core, &self.hasher, key, owner)
+        let owner = self.groups.get(&class.id).and_then(|it| it.present_owner(core, key)).or_else(|| {
+            self.follow_owners(core, class.id);
+            class.owner(core, key)
+        });
+        let (route, awaited) = class.route(core, &self.hasher, key, owner);
+        if awaited.is_none() {
+            self.file_finished(core, class.id, (key, Ticket(0))..=(key, Ticket(u64::MAX)));
+        }
+        (route, awaited)
     }
 
     /// Files all calls of a class anew, if its members have changed.
     pub(super) fn follow_owners(&mut self, core: &Core, class: u64) {
         let Some(group) = self.groups.get_mut(&class) else { return };
+        group.polled_at = core.sending.polled_at;
         if std::mem::replace(&mut group.digest, group.class.members.digest(core)) == group.digest {
             return;
         }
@@ -87,8 +109,18 @@ impl<W: Clone> WaitQueue<W> {
         self.file_anew(core, class, calls.collect());
     }
 
-    /// Files those of these `calls` anew whose earlier owner has finished.
-    pub(super) fn follow_handovers(&mut self, core: &Core, class: u64, calls: impl RangeBounds<Call>) {
+    /// Files the calls of a class anew whose earlier owner has finished.
+    pub(super) fn follow_handovers(&mut self, core: &Core, class: u64) {
+        let Some(group) = self.groups.get_mut(&class) else { return };
+        let (unfinished, releases) = (group.messages.len(), core.requests.held.releases());
+        group.messages.retain(|it| !handover::are_finished(&core.table, *it));
+        if std::mem::replace(&mut group.releases, releases) != releases || group.messages.len() < unfinished {
+            self.file_finished(core, class, ..);
+        }
+    }
+
+    /// Does so among these `calls`.
+    fn file_finished(&mut self, core: &Core, class: u64, calls: impl RangeBounds<Call>) {
         let Some(group) = self.groups.get(&class) else { return };
         let awaiting = group.awaiting.range(calls);
         let finished = awaiting.filter(|(_, it)| it.is_finished(&core.table, &core.requests.held));

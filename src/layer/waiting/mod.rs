@@ -30,6 +30,7 @@ use crate::clock::RealTime;
 use crate::engine::Engine;
 use crate::error::{NoRoute, SendError};
 use crate::host::{Event, SessionEvent};
+use crate::protocol::transfer::writable;
 use crate::state::Core;
 use crate::state::topology::handover::Awaited;
 
@@ -206,6 +207,8 @@ impl<W: Clone> WaitQueue<W> {
         let obstacle = match (error, &line.route) {
             (SendError::TooManyRequests, _) => Obstacle::RequestsMax,
             (SendError::RouteNotConnected(_), _) => Obstacle::Route,
+            // The refusal's own poll can have moved the key. The `Event::Writable` that is due then does not name the new owner.
+            _ if waiter.key.is_some() && writable::has_cleared(core) => Obstacle::AnyRoom,
             (_, Route { member: Some(member), .. }) => Obstacle::Room(*member),
             (_, Route { any_of: Some(_), .. }) => Obstacle::AnyPlace,
             _ => Obstacle::AnyRoom,
@@ -365,7 +368,7 @@ impl<W: Clone> WaitQueue<W> {
         self.follow_places(core);
         for class in self.groups.keys().copied().collect::<SmallVec<_, 4>>() {
             self.follow_owners(core, class);
-            self.follow_handovers(core, class, ..);
+            self.follow_handovers(core, class);
         }
         if self.look_at.take_if(|at| *at <= core.clock.now()).is_some() {
             self.look();

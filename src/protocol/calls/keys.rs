@@ -37,10 +37,7 @@ pub(super) fn keep_key_order(
     let members = selection::digest(end, table, channel);
     let obstacle = match awaited {
         Awaited::Messages(messages) => Obstacle::Unconfirmed { messages, members },
-        Awaited::Requests(key, _) => {
-            requests.held.await_release(key);
-            Obstacle::Held { releases: requests.held.releases(), members }
-        }
+        Awaited::Requests(..) => Obstacle::Held { releases: requests.held.releases(), members },
     };
     writable::note_refused(core, topology, channel, obstacle);
     Err(SendError::WouldBlock)

@@ -69,19 +69,22 @@ fn loopback_calls_max(config: &Config) -> usize {
 pub(crate) fn note_refused(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
     let refused = &mut core.sending.refused;
     match refused.iter_mut().find(|it| it.topology == topology && it.channel == *channel) {
-        Some(known) if known.obstacles.contains(&obstacle) => {}
+        Some(known) if known.obstacles.iter().any(|it| it.covers(obstacle)) => {}
         Some(known) => known.obstacles.push(obstacle),
         None => refused.push(Refused { topology, channel: channel.clone(), obstacles: [obstacle].into() }),
     }
 }
 
 /// Returns whether a refused call to a channel could have another result now.
-pub(crate) fn need(core: &Core) -> Need {
-    let has_cleared = core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
+pub(crate) fn has_cleared(core: &Core) -> bool {
+    core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
         let digest = OnceCell::new();
         obstacles.iter().any(|obstacle| !still_blocks(core, *topology, channel, &digest, *obstacle))
-    });
-    Need::work(has_cleared).rechecked_if(!core.sending.refused.is_empty())
+    })
+}
+
+pub(crate) fn need(core: &Core) -> Need {
+    Need::work(has_cleared(core)).rechecked_if(!core.sending.refused.is_empty())
 }
 
 /// Removes the obstacles that have cleared, and notifies the host of each.

@@ -25,8 +25,18 @@ pub(crate) enum Obstacle {
     OwnerFull { owner: ConnectionId, members: u64 },
     /// The key has moved, and its old owner has not finished these messages.
     Unconfirmed { messages: MessagesSoFar, members: u64 },
-    /// The key has moved, and its old owner has requests with it. So many awaited keys had been released then.
+    /// The key has moved, and its old owner has requests with it. `releases` is the engine's count of released keys at the refusal.
     Held { releases: u64, members: u64 },
+}
+
+impl Obstacle {
+    /// Returns whether this one clears no later than a `later` one, so that one event serves for both.
+    pub(crate) fn covers(self, later: Self) -> bool {
+        match (self, later) {
+            (Self::Held { members, .. }, Self::Held { members: later, .. }) => members == later,
+            _ => self == later,
+        }
+    }
 }
 
 /// A channel on which calls were refused.

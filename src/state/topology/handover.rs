@@ -80,7 +80,7 @@ impl Handover {
             }
             members.iter().any(|member| member.last.is_some())
         });
-        // The present members name `owner`, so they need no scores.
+        // The present set is left out, since it now names `owner`.
         self.awaited_under(&self.earlier, (table, held), key, owner)
     }
 
@@ -94,6 +94,7 @@ impl Handover {
         self.awaited_under(self.earlier.iter().chain([&self.present]), state, key, owner)
     }
 
+    /// Returns what must finish under these `sets` of members. The release of a key that is found held will be counted.
     fn awaited_under<'s>(
         &self,
         sets: impl IntoIterator<Item = &'s Vec<Member>>,
@@ -102,6 +103,7 @@ impl Handover {
         owner: ConnectionId,
     ) -> Option<Awaited> {
         if let Some(holder) = held.holder(self.key(key)).filter(|holder| *holder != owner.index().number()) {
+            held.await_release(self.key(key));
             return Some(Awaited::Requests(self.key(key), holder));
         }
         let owners = sets

@@ -284,3 +284,16 @@ fn a_request_holds_only_its_own_key_until_the_last_of_that_key_has_ended() {
         run(&mut ends, |[.., other]| other.host.tokens.len() == 2);
     }
 }
+
+#[test]
+fn keys_that_are_released_between_two_turns_share_one_writable() {
+    let mut ends = lone_owner(TCP[0], true);
+    let requests = [0, 1, 2].map(|key| request_by_key(&mut ends[0], &[key]).unwrap());
+    move_all_keys(&mut ends);
+    for (key, request) in (0..).zip(requests) {
+        assert_eq!(request_by_key(&mut ends[0], &[key]), Err(SendError::WouldBlock));
+        assert!(ends[0].engine.cancel(request));
+    }
+    settle(&mut ends);
+    assert_eq!(ends[0].host.writable, 1);
+}
