@@ -231,6 +231,13 @@ fn a_long_request_keeps_only_the_calls_of_its_own_key_waiting() {
     assert_eq!(scene.handled, 5);
 }
 
+/// Lets the workers' records arrive, so that the caller's next refusal reads them.
+fn leave_unread(scene: &mut Scene) {
+    settle(&mut scene.workers.iter_mut().collect::<Vec<_>>());
+    wakeful_testkit::arrive();
+    wakeful_testkit::spend(Duration::from_millis(2));
+}
+
 /// Returns a scene whose first worker has no place, and owns the key 0 until the caller reads the second worker's weight.
 /// `before` runs ahead of that change.
 fn unread_move(keeps_key_order: bool, before: fn(&mut Scene)) -> Scene {
@@ -242,9 +249,7 @@ fn unread_move(keeps_key_order: bool, before: fn(&mut Scene)) -> Scene {
     before(&mut scene);
     scene.set_weight(0, 0);
     scene.set_weight(1, 100);
-    settle(&mut scene.workers.iter_mut().collect::<Vec<_>>());
-    wakeful_testkit::arrive();
-    wakeful_testkit::spend(Duration::from_millis(2));
+    leave_unread(&mut scene);
     scene
 }
 
@@ -270,6 +275,24 @@ fn a_call_keeps_its_turn_if_its_own_refusal_has_read_that_its_key_moves() {
     assert_eq!(scene.caller.waiting.len(), 2);
     scene.work_off(4, &mut Dice(0));
     assert_eq!((scene.handled, scene.last[&0]), (3, 2));
+}
+
+#[test]
+fn a_call_goes_on_if_the_refusal_of_another_has_read_that_it_has_a_route() {
+    let mut scene = Scene::new(2, 1, false);
+    scene.set_weight(1, 0);
+    scene.exchange();
+    scene.call(0, None);
+    scene.set_weight(0, 0);
+    scene.exchange();
+    scene.call(1, None);
+    scene.advance(&mut Dice(0));
+    scene.set_weight(1, 100);
+    leave_unread(&mut scene);
+    let refused = scene.caller.node.engine.request(Target::Server(&channel(), &rid("w0")), &[b"?"], s(1));
+    assert_eq!((refused, scene.caller.waiting.len()), (Err(SendError::WouldBlock), 1));
+    scene.caller.turn();
+    assert_eq!(scene.caller.woken, [1].into());
 }
 
 /// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.

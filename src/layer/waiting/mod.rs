@@ -30,7 +30,6 @@ use crate::clock::RealTime;
 use crate::engine::Engine;
 use crate::error::{NoRoute, SendError};
 use crate::host::{Event, SessionEvent};
-use crate::protocol::transfer::writable;
 use crate::state::Core;
 use crate::state::topology::handover::Awaited;
 
@@ -54,7 +53,7 @@ enum Obstacle {
     Room(Source),
     /// The places of all members of a channel.
     AnyPlace,
-    /// Whatever `Event::Writable` without a peer ends: full members or subscribers, or the earlier owner of a key.
+    /// Whatever any `Event::Writable` can end: full members or subscribers, or the earlier owner of a key.
     AnyRoom,
     RequestsMax,
     Route,
@@ -101,6 +100,8 @@ pub struct WaitQueue<W> {
     calls: usize,
     /// The engine's count of returned places when the lines were last unblocked for it.
     places_freed: u64,
+    /// Its count of polls between turns at the last turn.
+    polls: u64,
     hasher: RandomState,
 }
 
@@ -108,7 +109,7 @@ impl<W: Clone> WaitQueue<W> {
     /// Returns an empty queue.
     pub fn new(rules: Rules) -> Self {
         let (waiters, lines, groups, blocked, ready, grants, woken, to_wake, start) = Default::default();
-        let (issued, calls, places_freed, hasher) = (0, 0, 0, RandomState::new());
+        let (issued, calls, places_freed, polls, hasher) = (0, 0, 0, 0, RandomState::new());
         Self {
             rules,
             waiters,
@@ -124,6 +125,7 @@ impl<W: Clone> WaitQueue<W> {
             issued,
             calls,
             places_freed,
+            polls,
             hasher,
         }
     }
@@ -207,9 +209,13 @@ impl<W: Clone> WaitQueue<W> {
         let obstacle = match (error, &line.route) {
             (SendError::TooManyRequests, _) => Obstacle::RequestsMax,
             (SendError::RouteNotConnected(_), _) => Obstacle::Route,
-            // The refusal's own poll can have moved the key. The `Event::Writable` that is due then does not name the new owner.
-            _ if waiter.key.is_some() && writable::has_cleared(core) => Obstacle::AnyRoom,
-            (_, Route { member: Some(member), .. }) => Obstacle::Room(*member),
+            // A refusal polls, which can move its key. The `Event::Writable` that follows does not name the new owner.
+            (_, Route { member: Some(member), .. })
+                if waiter.key.is_none()
+                    || core.sending.refused_by.map(Source::Connection) == Some(*member) =>
+            {
+                Obstacle::Room(*member)
+            }
             (_, Route { any_of: Some(_), .. }) => Obstacle::AnyPlace,
             _ => Obstacle::AnyRoom,
         };
@@ -352,7 +358,8 @@ impl<W: Clone> WaitQueue<W> {
         }
     }
 
-    /// Call this after each turn. A peer's weight can change without an event, but only if the turn `has_read` a record that brought none.
+    /// Call this after each turn. A peer's weight can change without an event, but only if the turn `has_read` a record that brought none,
+    /// or a call has polled before it.
     #[inline]
     pub fn follow(&mut self, engine: &mut Engine, has_read: bool) {
         if !self.is_clear(engine) {
@@ -361,7 +368,9 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     fn follow_turn(&mut self, engine: &mut Engine, has_read: bool) {
-        if self.start.follow(engine.core_ref()) || has_read {
+        let polls = engine.core_ref().sending.polls_between_turns;
+        let has_polled = std::mem::replace(&mut self.polls, polls) != polls;
+        if self.start.follow(engine.core_ref()) || has_read || has_polled {
             self.unblock(Obstacle::Route);
         }
         let core = engine.core_ref();

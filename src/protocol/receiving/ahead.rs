@@ -189,6 +189,7 @@ pub(crate) fn poll_for_grants(core: &mut Core) {
         return;
     }
     core.sending.polled_at = now;
+    core.sending.polls_between_turns += 1;
     flushing::flush_full(core);
     intake::take_readable(core);
     // Renews the shares. Without credit, even the probe of a peer whose share is spent would be held.

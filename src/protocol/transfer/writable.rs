@@ -67,6 +67,8 @@ fn loopback_calls_max(config: &Config) -> usize {
 
 /// Remembers why a call to a channel was refused.
 pub(crate) fn note_refused(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
+    core.sending.refused_by =
+        if let Obstacle::OwnerFull { owner, .. } = obstacle { Some(owner) } else { None };
     let refused = &mut core.sending.refused;
     match refused.iter_mut().find(|it| it.topology == topology && it.channel == *channel) {
         Some(known) if known.obstacles.iter().any(|it| it.covers(obstacle)) => {}
@@ -76,15 +78,12 @@ pub(crate) fn note_refused(core: &mut Core, topology: TopologyIx, channel: &Chan
 }
 
 /// Returns whether a refused call to a channel could have another result now.
-pub(crate) fn has_cleared(core: &Core) -> bool {
-    core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
+pub(crate) fn need(core: &Core) -> Need {
+    let has_cleared = core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
         let digest = OnceCell::new();
         obstacles.iter().any(|obstacle| !still_blocks(core, *topology, channel, &digest, *obstacle))
-    })
-}
-
-pub(crate) fn need(core: &Core) -> Need {
-    Need::work(has_cleared(core)).rechecked_if(!core.sending.refused.is_empty())
+    });
+    Need::work(has_cleared).rechecked_if(!core.sending.refused.is_empty())
 }
 
 /// Removes the obstacles that have cleared, and notifies the host of each.

@@ -75,6 +75,8 @@ pub(crate) struct Sending {
     pub(crate) is_blocked: bool,
     /// When a turn or a call between turns last polled for grants.
     pub(crate) polled_at: RealTime,
+    /// How often calls between turns have done so. No turn reports the records that they read.
+    pub(crate) polls_between_turns: u64,
     /// Connections whose senders have credit that they could give back.
     pub(crate) grown: Tracked<Worklist<ConnectionId>>,
     /// When the engine last searched for unused credit, and when for unused buffers.
@@ -86,6 +88,8 @@ pub(crate) struct Sending {
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
     pub(crate) refused: Tracked<Vec<Refused>>,
+    /// The owner of a key, if its own queue or places were the reason of the last such refusal.
+    pub(crate) refused_by: Option<ConnectionId>,
     /// When the next abandoned request of each connection loses its place, by the number of the connection.
     pub(crate) abandoned: Tracked<TimerHeap<ClockTime>>,
     /// How often a place has returned, at any member.
