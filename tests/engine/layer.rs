@@ -287,12 +287,15 @@ fn a_call_goes_on_if_the_refusal_of_another_has_read_that_it_has_a_route() {
     scene.exchange();
     scene.call(1, None);
     scene.advance(&mut Dice(0));
-    scene.set_weight(1, 100);
-    leave_unread(&mut scene);
-    let refused = scene.caller.node.engine.request(Target::Server(&channel(), &rid("w0")), &[b"?"], s(1));
-    assert_eq!((refused, scene.caller.waiting.len()), (Err(SendError::WouldBlock), 1));
-    scene.caller.turn();
-    assert_eq!(scene.caller.woken, [1].into());
+    // A refusal that reads nothing wakes nobody.
+    for (weight, woken) in [(0, &[][..]), (100, &[1])] {
+        scene.set_weight(1, weight);
+        leave_unread(&mut scene);
+        let refused = scene.caller.node.engine.request(Target::Server(&channel(), &rid("w0")), &[b"?"], s(1));
+        assert_eq!((refused, scene.caller.waiting.len()), (Err(SendError::WouldBlock), 1));
+        scene.caller.turn();
+        assert!(scene.caller.woken.iter().eq(woken), "weight {weight}");
+    }
 }
 
 /// Returns how long calls still wait for a mute server once another is ready, if one with this time-out waits behind a patient one.

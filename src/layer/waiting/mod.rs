@@ -100,8 +100,8 @@ pub struct WaitQueue<W> {
     calls: usize,
     /// The engine's count of returned places when the lines were last unblocked for it.
     places_freed: u64,
-    /// Its count of polls between turns at the last turn.
-    polls: u64,
+    /// Its count of reads between turns, at the last turn.
+    reads: u64,
     hasher: RandomState,
 }
 
@@ -109,7 +109,7 @@ impl<W: Clone> WaitQueue<W> {
     /// Returns an empty queue.
     pub fn new(rules: Rules) -> Self {
         let (waiters, lines, groups, blocked, ready, grants, woken, to_wake, start) = Default::default();
-        let (issued, calls, places_freed, polls, hasher) = (0, 0, 0, 0, RandomState::new());
+        let (issued, calls, places_freed, reads, hasher) = (0, 0, 0, 0, RandomState::new());
         Self {
             rules,
             waiters,
@@ -125,7 +125,7 @@ impl<W: Clone> WaitQueue<W> {
             issued,
             calls,
             places_freed,
-            polls,
+            reads,
             hasher,
         }
     }
@@ -209,7 +209,8 @@ impl<W: Clone> WaitQueue<W> {
         let obstacle = match (error, &line.route) {
             (SendError::TooManyRequests, _) => Obstacle::RequestsMax,
             (SendError::RouteNotConnected(_), _) => Obstacle::Route,
-            // A refusal polls, which can move its key. The `Event::Writable` that follows does not name the new owner.
+            // A refusal polls, which can move its key. The `Event::Writable` that follows does not name the new owner,
+            // so such a call waits for any room.
             (_, Route { member: Some(member), .. })
                 if waiter.key.is_none()
                     || core.sending.refused_by.map(Source::Connection) == Some(*member) =>
@@ -359,7 +360,7 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     /// Call this after each turn. A peer's weight can change without an event, but only if the turn `has_read` a record that brought none,
-    /// or a call has polled before it.
+    /// or a blocked call has read one before it.
     #[inline]
     pub fn follow(&mut self, engine: &mut Engine, has_read: bool) {
         if !self.is_clear(engine) {
@@ -368,9 +369,9 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     fn follow_turn(&mut self, engine: &mut Engine, has_read: bool) {
-        let polls = engine.core_ref().sending.polls_between_turns;
-        let has_polled = std::mem::replace(&mut self.polls, polls) != polls;
-        if self.start.follow(engine.core_ref()) || has_read || has_polled {
+        let reads = engine.core_ref().sending.reads_between_turns;
+        let has_read_before = std::mem::replace(&mut self.reads, reads) != reads;
+        if self.start.follow(engine.core_ref()) || has_read || has_read_before {
             self.unblock(Obstacle::Route);
         }
         let core = engine.core_ref();

@@ -189,14 +189,13 @@ pub(crate) fn poll_for_grants(core: &mut Core) {
         return;
     }
     core.sending.polled_at = now;
-    core.sending.polls_between_turns += 1;
     flushing::flush_full(core);
     intake::take_readable(core);
     // Renews the shares. Without credit, even the probe of a peer whose share is spent would be held.
     core.rotation.begin(now);
     run_pass(core, now, now.plus(core.config.share_time_max), PassScope::All);
     // The next turn must not report these records as its own.
-    core.rotation.take_report();
+    core.sending.reads_between_turns += u64::from(core.rotation.take_report().records > 0);
     // The poll has consumed any earlier wake-up. Without a new one, the host could sleep although work waits.
     core.io.shared.poller.wake();
 }

@@ -75,8 +75,8 @@ pub(crate) struct Sending {
     pub(crate) is_blocked: bool,
     /// When a turn or a call between turns last polled for grants.
     pub(crate) polled_at: RealTime,
-    /// How often calls between turns have done so. No turn reports the records that they read.
-    pub(crate) polls_between_turns: u64,
+    /// How many polls between turns have read records. No turn reports those.
+    pub(crate) reads_between_turns: u64,
     /// Connections whose senders have credit that they could give back.
     pub(crate) grown: Tracked<Worklist<ConnectionId>>,
     /// When the engine last searched for unused credit, and when for unused buffers.
