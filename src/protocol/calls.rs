@@ -193,7 +193,7 @@ fn request<const TAKES_PIECES: bool>(
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
     let now = core.call_time(called_at);
-    let position = Position { serial, number, begun: now, ..Position::default() };
+    let position = Position { serial, number, is_late: false, begun: now };
     let request = core
         .requests
         .begin_at(connection.number(), now.plus(timeout), position)

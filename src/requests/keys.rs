@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 /// A key on one channel of one registration. The names are hashes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ChannelKey {
     pub(crate) registration: u32,
     pub(crate) channel: u64,
@@ -24,8 +24,8 @@ struct Hold {
 #[derive(Debug, Default)]
 pub(crate) struct HeldKeys {
     holds: HashMap<ChannelKey, Hold>,
-    /// The key of each request, by its slot.
-    keys: Vec<ChannelKey>,
+    /// The key that each request holds, by its slot.
+    keys: Vec<Option<ChannelKey>>,
     releases: u64,
 }
 
@@ -47,18 +47,25 @@ impl HeldKeys {
 
     pub(super) fn add(&mut self, slot: u32, key: ChannelKey, holder: u32) {
         let slot = slot as usize;
-        self.keys.resize(self.keys.len().max(slot + 1), ChannelKey::default());
-        self.keys[slot] = key;
+        self.keys.resize(self.keys.len().max(slot + 1), None);
+        self.keys[slot] = Some(key);
         let hold =
             self.holds.entry(key).or_insert(Hold { holder, requests: 0, is_awaited: Cell::new(false) });
         debug_assert_eq!(hold.holder, holder);
         hold.requests += 1;
     }
 
-    /// Removes the request that was added with this slot.
-    #[inline(never)]
+    /// Removes the request with this slot, if it was added.
+    #[inline]
     pub(super) fn remove(&mut self, slot: u32) {
-        let Entry::Occupied(mut hold) = self.holds.entry(self.keys[slot as usize]) else { return };
+        if let Some(key) = self.keys.get_mut(slot as usize).and_then(Option::take) {
+            self.count_down(key);
+        }
+    }
+
+    #[cold]
+    fn count_down(&mut self, key: ChannelKey) {
+        let Entry::Occupied(mut hold) = self.holds.entry(key) else { return };
         hold.get_mut().requests -= 1;
         if hold.get().requests == 0 {
             self.releases += u64::from(hold.remove().is_awaited.get());

@@ -45,7 +45,6 @@ pub(crate) struct Position {
     pub(crate) serial: u64,
     /// Without the withdrawn ones, as far as they were applied.
     pub(crate) number: u64,
-    pub(crate) holds_key: bool,
     /// Whether the watermark of its time-out is read, so that a reply which is read now comes too late.
     pub(crate) is_late: bool,
     /// When its caller began to wait.
@@ -137,8 +136,7 @@ impl Requests {
 
     /// Lets a request that connection `owner` has just accepted hold its key until it ends.
     pub(crate) fn hold(&mut self, id: RequestId, key: ChannelKey, owner: u32) {
-        if let Some((position, _)) = self.pending.get_mut(id.key) {
-            position.holds_key = true;
+        if self.pending.get(id.key).is_some() {
             self.held.add(id.key.index(), key, owner);
         }
     }
@@ -179,7 +177,7 @@ impl Requests {
     /// number `owner`.
     pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Position)> {
         let (key, (position, _)) = self.pending.pop(owner)?;
-        self.release(key, position);
+        self.release(key);
         Some((self.id(key), position))
     }
 
@@ -265,18 +263,16 @@ impl Requests {
     /// Ends a request, and returns its connection.
     #[inline(always)]
     fn end(&mut self, key: Key) -> Option<u32> {
-        let (owner, (position, _)) = self.pending.remove(key)?;
-        self.release(key, position);
+        let (owner, _) = self.pending.remove(key)?;
+        self.release(key);
         Some(owner)
     }
 
     /// Frees what a request had besides its slot.
     #[inline(always)]
-    fn release(&mut self, key: Key, position: Position) {
+    fn release(&mut self, key: Key) {
         self.deadlines.remove(key.index());
-        if position.holds_key {
-            self.held.remove(key.index());
-        }
+        self.held.remove(key.index());
     }
 }
 
