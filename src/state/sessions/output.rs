@@ -116,7 +116,7 @@ impl Output {
     }
 
     /// Notes that the socket has taken the first bytes of the [front](Self::front).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.written += bytes as u64;
         self.backlog.consume(bytes, pool);
