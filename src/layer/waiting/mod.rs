@@ -109,7 +109,7 @@ impl<W: Clone> WaitQueue<W> {
     /// Returns an empty queue.
     pub fn new(rules: Rules) -> Self {
         let (waiters, lines, groups, blocked, ready, grants, woken, to_wake, start) = Default::default();
-        let (issued, calls, places_freed, reads, hasher) = (0, 0, 0, 0, RandomState::new());
+        let (issued, calls, places_freed, hasher) = (0, 0, 0, RandomState::new());
         Self {
             rules,
             waiters,
@@ -125,7 +125,7 @@ impl<W: Clone> WaitQueue<W> {
             issued,
             calls,
             places_freed,
-            reads,
+            reads: 0,
             hasher,
         }
     }
