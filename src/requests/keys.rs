@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-/// A key on one channel of one registration. The names are hashes.
+/// A key on one channel of one registration. The registration is given by its number, the others by their hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ChannelKey {
     pub(crate) registration: u32,

@@ -23,7 +23,7 @@ pub(super) struct Group {
     digest: u64,
     /// The members with that digest. An owner is found far quicker here than in the engine's table.
     hashes: Vec<(u64, ConnectionId)>,
-    /// The engine's last poll when the digest was last compared.
+    /// The time of the latest poll that `digest` accounts for.
     polled_at: RealTime,
     /// The calls that wait for an earlier owner of their key.
     awaiting: BTreeMap<Call, Awaited>,
@@ -119,7 +119,7 @@ impl<W: Clone> WaitQueue<W> {
         }
     }
 
-    /// Does so among these `calls`.
+    /// Files those of these `calls` anew whose earlier owner has finished.
     fn file_finished(&mut self, core: &Core, class: u64, calls: impl RangeBounds<Call>) {
         let Some(group) = self.groups.get(&class) else { return };
         let awaiting = group.awaiting.range(calls);

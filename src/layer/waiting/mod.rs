@@ -100,7 +100,7 @@ pub struct WaitQueue<W> {
     calls: usize,
     /// The engine's count of returned places when the lines were last unblocked for it.
     places_freed: u64,
-    /// Its count of reads between turns, at the last turn.
+    /// The engine's `reads_between_turns` at the end of the last turn.
     reads: u64,
     hasher: RandomState,
 }
@@ -209,8 +209,8 @@ impl<W: Clone> WaitQueue<W> {
         let obstacle = match (error, &line.route) {
             (SendError::TooManyRequests, _) => Obstacle::RequestsMax,
             (SendError::RouteNotConnected(_), _) => Obstacle::Route,
-            // A refusal polls, which can move its key. The `Event::Writable` that follows does not name the new owner,
-            // so such a call waits for any room.
+            // A call by key waits for its owner only if that owner has refused it. A refusal polls, and so can move the key.
+            // The `Event::Writable` that follows then does not name the new owner.
             (_, Route { member: Some(member), .. })
                 if waiter.key.is_none()
                     || core.sending.refused_by.map(Source::Connection) == Some(*member) =>

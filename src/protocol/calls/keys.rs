@@ -54,7 +54,7 @@ pub(super) fn note_keyed_message(core: &mut Core, to: Target<'_>, index: Connect
     }
 }
 
-/// Does the same for a request.
+/// Lets a request that this connection has just accepted hold its key, if the order of that key must be kept.
 #[inline]
 pub(super) fn note_keyed_request(core: &mut Core, to: Target<'_>, index: ConnectionIx, request: RequestId) {
     if let Some((channel, key)) = to.keyed()
