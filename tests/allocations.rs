@@ -15,7 +15,7 @@ use wakeful::Pressure;
 
 use wakeful::{
     ChannelName, Client, Endpoint, Engine, Event, Host, Outbox, Publisher, ReplyToken, Server, Snapshot,
-    Subscriber, Transport,
+    Subscriber, Target, Transport,
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
@@ -73,6 +73,11 @@ struct Nodes {
 
 impl Nodes {
     fn new(clients: usize) -> Self {
+        Self::with(clients, |client| client)
+    }
+
+    /// Gives each client the settings that `settings` adds.
+    fn with(clients: usize, settings: fn(Client) -> Client) -> Self {
         let mut all: Vec<_> =
             (0..=clients).map(|_| (transport::engine(Config::default()), Counting::default())).collect();
         let at = if transport::has_rings() { wakeful_testkit::any_path() } else { any() };
@@ -80,7 +85,7 @@ impl Nodes {
         let endpoint = Endpoint::try_from(&all[0].0.serve(server).unwrap()).unwrap();
         for (number, (engine, _)) in all.iter_mut().enumerate().skip(1) {
             let client = Client::new(channel(), rid(&format!("client-{number}"))).server(endpoint.clone());
-            engine.connect(client).unwrap();
+            engine.connect(settings(client)).unwrap();
         }
         let mut nodes = Self { channel: channel(), all, now: clock::now(), step: Duration::ZERO };
         nodes.until(|nodes| nodes.iter().map(|(_, host)| host.ready).sum::<usize>() == 2 * clients);
@@ -154,6 +159,20 @@ fn a_request_and_its_reply_allocate_nothing() {
         0,
         "requests on a dedicated lane that reaches its cap"
     );
+}
+
+#[test]
+fn a_request_that_holds_a_new_key_allocates_nothing() {
+    let mut nodes = Nodes::with(1, Client::keep_key_order);
+    let round = |nodes: &mut Nodes| {
+        let keys = nodes.all[1].1.completed..nodes.all[1].1.completed + 40;
+        for key in keys.clone() {
+            let to = Target::Keyed(&nodes.channel, &key.to_le_bytes());
+            nodes.all[1].0.request(to, &PARTS[..2], s(3600)).unwrap();
+        }
+        nodes.until(|nodes| nodes[1].1.completed == keys.end);
+    };
+    assert_eq!(allocations(&mut nodes, round), 0);
 }
 
 #[test]

@@ -231,6 +231,28 @@ fn a_long_request_keeps_only_the_calls_of_its_own_key_waiting() {
     assert_eq!(scene.handled, 5);
 }
 
+#[test]
+fn a_call_goes_on_once_the_old_owner_of_its_key_has_confirmed_the_messages() {
+    let (mut scene, dice) = (Scene::new(2, 8, true), &mut Dice(0));
+    scene.set_weight(1, 0);
+    scene.exchange();
+    scene.workers[0].engine.set_pressure(Pressure::Paused);
+    scene.caller.node.engine.send(Target::Keyed(&channel(), &[0]), &[b"earlier"]).unwrap();
+    scene.set_weight(0, 0);
+    scene.set_weight(1, 100);
+    scene.exchange();
+    scene.call(0, Some(0));
+    scene.work_off(2, dice);
+    assert_eq!((scene.handled, scene.caller.waiting.len()), (0, 1));
+    scene.workers[0].engine.set_pressure(Pressure::Running);
+    scene.exchange();
+    // A confirmation may take this long.
+    let _ = scene.workers[0].pass(Duration::from_millis(50));
+    scene.advance(dice);
+    scene.exchange();
+    assert_eq!((scene.handled, scene.caller.waiting.len()), (1, 0));
+}
+
 /// Lets the workers' records arrive, so that the caller's next refusal reads them.
 fn leave_unread(scene: &mut Scene) {
     settle(&mut scene.workers.iter_mut().collect::<Vec<_>>());

@@ -1,9 +1,9 @@
 //! A key moves to another member: a refused call hears of it, and the calls of the key can keep their order.
 
 use wakeful::internal::OfferFlowControl;
-use wakeful::{Client, MeshNode, Pressure, RequestId, SendError};
+use wakeful::{Client, MeshNode, Pressure, RequestId, SendError, Target};
 use wakeful_testkit::channel;
-use wakeful_testkit::mesh::weight;
+use wakeful_testkit::mesh::{mesh, named, weight};
 use wakeful_testkit::ms;
 use wakeful_testkit::stream::{End, TCP, Way, pass, ready, run};
 use wakeful_testkit::{seeded, transport};
@@ -283,6 +283,31 @@ fn a_request_holds_only_its_own_key_until_the_last_of_that_key_has_ended() {
         assert_eq!(request_by_key(&mut ends[0], b"long"), Err(SendError::WouldBlock));
         run(&mut ends, |[.., other]| other.host.tokens.len() == 2);
     }
+}
+
+#[test]
+fn a_request_holds_its_key_only_on_its_own_channel() {
+    let way = TCP.into_iter().find(|way| way.is_mesh).unwrap();
+    let (mesh, second) = (mesh(), named("second"));
+    let (owner, first) = way.receiver();
+    let (mut other, at) = way
+        .end(transport::engine(seeded()))
+        .listening_as(|it| it, |it| it.serve(named("second"), weight(100)));
+    assert!(other.engine.set_weight(&channel(), weight(0)));
+    let caller = way.end(transport::engine(seeded()));
+    let mut ends = ready([
+        caller.dialling_as(&[first, at], Client::keep_key_order, MeshNode::keep_key_order),
+        owner,
+        other,
+    ]);
+    request_by_key(&mut ends[0], b"key").unwrap();
+    move_all_keys(&mut ends);
+    assert_eq!(request_by_key(&mut ends[0], b"key"), Err(SendError::WouldBlock));
+    ends[0]
+        .engine
+        .request(Target::MeshKeyed(&mesh, &second, b"key"), &[b"?"], wakeful_testkit::s(600))
+        .unwrap();
+    run(&mut ends, |[.., other]| other.host.tokens.len() == 1);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Which member a call by channel or by key goes to.
 
 use wakeful::{Balancing, Endpoint, NoRoute, OwnedEvent, SendError, Target};
-use wakeful_testkit::mesh::{count, mesh};
+use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::{Config, Node, channel, ms, s};
 
 use super::{KINDS, Kind, ready, run, tokens, unanswered_probes};
@@ -237,6 +237,24 @@ fn unconfirmed_messages_count_as_pending_where_the_peer_confirms() {
         (0..100).for_each(|_| caller.engine.send(&slow, &[b"job"]).unwrap());
         assert_eq!(shares(kind, &mut caller, &mut servers, 8), [4, 4]);
     }
+}
+
+#[test]
+fn with_fewest_pending_a_mesh_node_gets_most_of_its_own_messages() {
+    let ((mut servers, at), mut caller) = (Kind::Mesh.servers(&[100; 2]), Node::new());
+    let own = plain("caller").serve(channel(), weight(100)).balancing(Balancing::FewestPending);
+    caller.engine.join(at.into_iter().fold(own, wakeful::MeshNode::peer)).unwrap();
+    let mut caller = ready(caller, &mut servers);
+    let messages =
+        |node: &Node| count(&node.inbox.events, |event| matches!(event, OwnedEvent::Message { .. }));
+    // No time passes, so the others confirm nothing.
+    for sent in 1..=30 {
+        caller.engine.send((&mesh(), &channel()), &[b"job"]).unwrap();
+        run(&mut caller, &mut servers, "the message", |nodes| {
+            nodes.iter().map(|node| messages(node)).sum::<usize>() == sent
+        });
+    }
+    assert_eq!([&caller, &servers[0], &servers[1]].map(messages), [28, 1, 1]);
 }
 
 #[test]
