@@ -53,7 +53,7 @@ enum Obstacle {
     Room(Source),
     /// The places of all members of a channel.
     AnyPlace,
-    /// Whatever any `Event::Writable` can end: full members or subscribers, or the earlier owner of a key.
+    /// Full members or subscribers, or the earlier owner of a key. Any `Event::Writable` can end this wait.
     AnyRoom,
     RequestsMax,
     Route,

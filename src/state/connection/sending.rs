@@ -88,7 +88,7 @@ pub(crate) struct Sending {
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
     pub(crate) refused: Tracked<Vec<Refused>>,
-    /// The owner of a key, if its own queue or places were the reason of the last such refusal.
+    /// The owner of the key, if the latest refused call to a channel had a key, and that owner had no room or place for it.
     pub(crate) refused_by: Option<ConnectionId>,
     /// When the next abandoned request of each connection loses its place, by the number of the connection.
     pub(crate) abandoned: Tracked<TimerHeap<ClockTime>>,

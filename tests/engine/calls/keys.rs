@@ -300,14 +300,16 @@ fn a_request_holds_its_key_only_on_its_own_channel() {
         owner,
         other,
     ]);
-    request_by_key(&mut ends[0], b"key").unwrap();
+    let holding = request_by_key(&mut ends[0], b"key").unwrap();
     move_all_keys(&mut ends);
     assert_eq!(request_by_key(&mut ends[0], b"key"), Err(SendError::WouldBlock));
     ends[0]
         .engine
         .request(Target::MeshKeyed(&mesh, &second, b"key"), &[b"?"], wakeful_testkit::s(600))
         .unwrap();
-    run(&mut ends, |[.., other]| other.host.tokens.len() == 1);
+    assert!(ends[0].engine.cancel(holding));
+    request_by_key(&mut ends[0], b"key").unwrap();
+    run(&mut ends, |[.., other]| other.host.tokens.len() == 2);
 }
 
 #[test]
