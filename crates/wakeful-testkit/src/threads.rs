@@ -102,6 +102,9 @@ impl Driver {
             let bytes = File::open(path).ok()?.read(&mut buffer).ok()?;
             let status = std::str::from_utf8(&buffer[..bytes]).ok()?;
             status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
+            if awaits_lock(thread) {
+                return None;
+            }
             rest.push((thread, switches(status)));
         }
         Some(Rest(rest))
@@ -112,6 +115,15 @@ impl Drop for Driver {
     fn drop(&mut self) {
         DRIVERS.lock().unwrap().retain(|thread| *thread != self.thread);
     }
+}
+
+/// Returns whether a sleeping thread waits for a lock of the C library. It then has work, and goes on by itself. The threads of
+/// different tests share the locks of `malloc`, and a busy machine can keep the holder of one waiting for many milliseconds.
+fn awaits_lock(thread: Pid) -> bool {
+    /// The operation and the value of such a call of `futex`. Rust's locks and channels use another operation.
+    const WAIT_WHILE_CONTENDED: [&str; 2] = ["0x80", "0x2"];
+    let call = fs::read_to_string(format!("/proc/self/task/{}/syscall", thread.as_raw_nonzero()));
+    call.is_ok_and(|call| call.split(' ').skip(2).take(2).eq(WAIT_WHILE_CONTENDED))
 }
 
 fn thread_at(path: &Path) -> Option<Pid> {
@@ -137,7 +149,7 @@ pub(crate) fn own() {
     DRIVER.with(|_| ());
 }
 
-/// Returns the other threads of this test, if each of them sleeps.
+/// Returns the other threads of this test, if each of them sleeps for want of work.
 pub(crate) fn rest() -> Option<Rest> {
     DRIVER.with(|driver| driver.as_ref().expect("this test needs the /proc of Linux").scan())
 }
