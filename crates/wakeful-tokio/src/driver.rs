@@ -24,9 +24,6 @@ const LINGER: Duration = Duration::from_secs(60);
 /// A turn brings only one share of each peer, and on a single thread the next turn follows the task's whole batch. So while a
 /// backlog can fill the batch of a `recv_many`, turns are repeated for up to this time.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
-/// How long the driver receives before it lets other tasks run. With less, it would poll more often for each record. With more, those tasks
-/// would wait longer for the thread and the lock.
-const TURN_TIME: Duration = Duration::from_micros(100);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 
@@ -142,12 +139,8 @@ impl Driver {
         let report = self.state.lend(|State { engine, host }| {
             let mut end = None;
             loop {
-                // A small queue that discards loses nothing on one thread, as long as its task runs after each share.
-                let report = if host.has_short_queue {
-                    engine.turn(&mut with_sessions(host, &mut sessions))
-                } else {
-                    engine.turn_for(TURN_TIME, &mut with_sessions(host, &mut sessions))
-                };
+                // `turn_for` would fill the queues with a flood, behind which a quiet peer's record must wait.
+                let report = engine.turn(&mut with_sessions(host, &mut sessions));
                 host.finish_turn(&report, engine);
                 let wants_more = report.work_left && report.polled().is_ok() && host.is_filling_batch();
                 if !wants_more || clock::now() >= *end.get_or_insert_with(|| clock::now() + BATCH_TIME_MAX) {

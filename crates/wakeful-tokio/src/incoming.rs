@@ -163,8 +163,6 @@ impl<T> Incoming<T> {
         let queue = self.queue(&mut state.host);
         queue.bounds = bounds;
         queue.is_bounded_by_host = true;
-        let Dispatcher { published, events, has_short_queue, .. } = &mut state.host;
-        *has_short_queue = published.has_host_bound() || events.has_host_bound();
         drop(state);
         self
     }

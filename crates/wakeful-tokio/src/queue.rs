@@ -482,10 +482,6 @@ impl<T> Queues<T> {
         self.all.iter().any(|queue| queue.shares.has_paused())
     }
 
-    pub(crate) fn has_host_bound(&self) -> bool {
-        self.all.iter().any(|queue| queue.is_bounded_by_host)
-    }
-
     pub(crate) fn has_any_stream(&self) -> bool {
         self.all.iter().any(|queue| !queue.streams.is_empty())
     }

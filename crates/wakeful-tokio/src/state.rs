@@ -80,7 +80,6 @@ struct News {
     has_drained: bool,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Dispatcher {
     pub(crate) requests: Queues<Request>,
     pub(crate) messages: Queues<Message>,
@@ -101,8 +100,6 @@ pub(crate) struct Dispatcher {
     pub(crate) stopped: Option<Unfinished>,
     /// Whether the driver still runs. Without it no socket closes.
     pub(crate) is_driven: bool,
-    /// Whether the program has bounded a queue that can discard.
-    pub(crate) has_short_queue: bool,
     /// Whether a drain with a deadline has begun.
     pub(crate) is_draining: bool,
     /// How many of the events that `events` has discarded were messages of sessions.
@@ -137,7 +134,6 @@ impl State {
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,
-            has_short_queue: false,
             is_draining: false,
             session_messages_discarded: 0,
             discarded_before_drain: 0,
