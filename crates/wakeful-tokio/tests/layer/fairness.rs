@@ -351,3 +351,19 @@ fn a_thread_outside_the_runtime_can_wait_for_a_time_out_and_a_drain() {
     assert_eq!(block_on(handle.publish_wait(&ticks, b"t", &[], short)), Err(SendError::WouldBlock));
     assert!(!block_on(handle.drain(LONG)).is_incomplete);
 }
+
+/// A quiet peer's message waits behind all that is queued. The receiver's clock is slow, so no time budget ends its reading.
+#[tokio::test]
+async fn a_flood_enters_the_queue_one_share_at_a_time() {
+    let ((receiver, _), flooder, work) = (unhurried(), roomy(Transport::Direct), channel("work"));
+    connect(&flooder, &work, "flooder", serve(&receiver, &work));
+    let mut messages = receiver.messages(&work);
+    ready(&flooder).await;
+    flooder.with(|engine| (0..1_000).for_each(|_| engine.send(&work, &[b"."]).unwrap()));
+    let behind_first = tokio::spawn(async move {
+        messages.recv().await.unwrap();
+        messages.queued()
+    });
+    let behind_first = behind_first.await.unwrap();
+    assert!(behind_first < 64, "{behind_first} messages were queued behind the first");
+}
