@@ -14,7 +14,7 @@ pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
 pub use crate::io::{Backlog, forks};
 pub use crate::layer::{
-    Answer, Answers, Goal, Load, Patience, Rules, Share, Shares, Source, Start, Ticket, Unread, WaitQueue,
+    Answer, Answers, Caller, Goal, Load, Patience, Share, Shares, Source, Start, Ticket, Unread, WaitQueue,
     count_unsent, note_wait, place_wait_max, spares,
 };
 pub use crate::logs::deferral::{Deferrable, Deferral};

@@ -29,4 +29,4 @@ pub use self::shares::{Load, Patience, Share, Shares};
 pub use self::source::Source;
 pub use self::start::Start;
 pub use self::unread::Unread;
-pub use self::waiting::{Rules, Ticket, WaitQueue};
+pub use self::waiting::{Caller, Ticket, WaitQueue};

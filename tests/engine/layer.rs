@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wakeful::internal::{Goal, Rules, Ticket, WaitQueue};
+use wakeful::internal::{self, Goal, Ticket, WaitQueue};
 use wakeful::{Client, Event, OwnedEvent, Pressure, ReplyToken, SendError, Server, Target, Weight, host_fn};
 use wakeful_testkit::{Dice, Node, any, channel, mute, rid, s, settle, transport, until};
+
+const TASK: internal::Caller = internal::Caller::Serial(0);
 
 /// A caller whose requests are numbered, and have a key or go to any worker.
 struct Caller {
@@ -24,10 +26,10 @@ impl Caller {
             [&bytes[..]],
         );
         let goal = Goal::Call { to, parts: &parts, is_request: true, timeout: None };
-        let waits = self.queue.holds_back(engine, goal, &mut ticket, &number).is_some()
+        let waits = self.queue.holds_back(engine, goal, &mut ticket, (TASK, &number)).is_some()
             || engine
                 .request(to, &parts, s(3_600))
-                .inspect_err(|it| self.queue.refuse(engine, goal, &mut ticket, &number, *it))
+                .inspect_err(|it| self.queue.refuse(engine, goal, &mut ticket, (TASK, &number), *it))
                 .is_err();
         if waits {
             self.waiting.insert(number, (key, ticket));
@@ -78,7 +80,7 @@ impl Scene {
         node.engine.connect(workers.iter_mut().enumerate().map(serve).fold(client, Client::server)).unwrap();
         let mut all: Vec<_> = std::iter::once(&mut node).chain(&mut workers).collect();
         until(&mut all, "all are ready", |all| all[0].ready_peers() == all.len() - 1);
-        let queue = WaitQueue::new(Rules { look_interval: Duration::from_secs(3_600), lets_pass: false });
+        let queue = WaitQueue::new(Duration::from_secs(3_600));
         let caller = Caller { node, queue, waiting: BTreeMap::new(), woken: BTreeSet::new() };
         Self { caller, workers, jobs: Vec::new(), last: BTreeMap::new(), handled: 0 }
     }
@@ -327,14 +329,14 @@ fn wait_for_the_dials(timeout: Duration) -> Duration {
     let at = server.serve(Server::new(channel(), rid("s"), any()));
     node.engine.connect(Client::new(channel(), rid("c")).server(at).server(silent)).unwrap();
     // The nodes' time is ahead of the clock, and no look may come first.
-    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(86_400), lets_pass: false }));
+    let (name, mut queue) = (channel(), WaitQueue::new(s(86_400)));
     let to = Target::Channel(&name);
     let mut calls = [s(3_600), timeout]
         .map(|timeout| (Goal::Call { to, parts: &[b"."], is_request: true, timeout: Some(timeout) }, None));
     for (goal, ticket) in &mut calls {
-        if queue.holds_back(&mut node.engine, *goal, ticket, &()).is_none() {
+        if queue.holds_back(&mut node.engine, *goal, ticket, (TASK, &())).is_none() {
             let error = node.engine.request(to, &[b"."], s(1)).unwrap_err();
-            queue.refuse(&mut node.engine, *goal, ticket, &(), error);
+            queue.refuse(&mut node.engine, *goal, ticket, (TASK, &()), error);
         }
     }
     until(&mut [&mut node, &mut server], "one is ready", |all| all[0].ready_peers() == 1);
@@ -356,19 +358,22 @@ fn the_calls_behind_an_accepted_one_no_longer_lack_a_route() {
     let (mut node, mut server) = (new(), new());
     let at = server.serve(Server::new(channel(), rid("s"), any()));
     node.engine.connect(Client::new(channel(), rid("c")).server(at)).unwrap();
-    let (name, mut queue) = (channel(), WaitQueue::new(Rules { look_interval: s(3_600), lets_pass: false }));
+    let (name, mut queue) = (channel(), WaitQueue::new(s(3_600)));
     let to = Target::Channel(&name);
     let (goal, mut tickets) =
         (Goal::Call { to, parts: &[b"."], is_request: false, timeout: None }, [None; 3]);
     let no_route = node.engine.send(to, &[b"."]).unwrap_err();
-    queue.refuse(&mut node.engine, goal, &mut tickets[0], &(), no_route);
+    queue.refuse(&mut node.engine, goal, &mut tickets[0], (TASK, &()), no_route);
     for ticket in &mut tickets[1..] {
-        assert_eq!(queue.holds_back(&mut node.engine, goal, ticket, &()), Some(no_route));
+        assert_eq!(queue.holds_back(&mut node.engine, goal, ticket, (TASK, &())), Some(no_route));
     }
     until(&mut [&mut node, &mut server], "it is ready", |all| all[0].ready_peers() == 1);
     queue.follow(&mut node.engine, true);
-    assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[0], &()), None);
+    assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[0], (TASK, &())), None);
     node.engine.send(to, &[b"."]).unwrap();
     queue.leave(&mut node.engine, tickets[0].unwrap(), true);
-    assert_eq!(queue.holds_back(&mut node.engine, goal, &mut tickets[2], &()), Some(SendError::WouldBlock));
+    assert_eq!(
+        queue.holds_back(&mut node.engine, goal, &mut tickets[2], (TASK, &())),
+        Some(SendError::WouldBlock)
+    );
 }

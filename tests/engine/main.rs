@@ -18,6 +18,7 @@ mod hostile;
 mod invalid_calls;
 mod layer;
 mod lifecycle;
+mod lines;
 mod liveness;
 mod mesh;
 mod numbered;

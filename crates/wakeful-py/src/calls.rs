@@ -7,7 +7,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 use smallvec::SmallVec;
-use wakeful::internal::{Goal, Source, Ticket, count_unsent, note_wait, place_wait_max};
+use wakeful::internal::{Caller, Goal, Source, Ticket, count_unsent, note_wait, place_wait_max};
 use wakeful::{self as w, SendError};
 
 use crate::arguments::{self, Parts, parse};
@@ -19,6 +19,8 @@ use crate::values::{Packet, Peer, Session, Target};
 
 /// A call without a time-out waits so long for a peer to become ready.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
+/// A thread or a coroutine makes one call at a time, and is woken by its ticket.
+const CALLER: (Caller, &()) = (Caller::Single, &());
 thread_local! {
     /// The beginning of the one such wait that the calls of this thread share.
     static SHARED_WAIT: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -324,13 +326,13 @@ impl Wait {
             !matches!(goal, Goal::Call { is_request: true, .. }) && wait.left() == Some(Duration::ZERO)
         };
         if !is_alone && !is_last(self) {
-            let error = state.inbox.waiting.holds_back(&mut state.engine, goal, &mut self.ticket, &());
+            let error = state.inbox.waiting.holds_back(&mut state.engine, goal, &mut self.ticket, CALLER);
             state.wake_waiting();
             error.map_or(Ok(()), Err)?;
         }
         call(state).inspect_err(|error| {
             if goal.outlasts(*error) && !is_last(self) {
-                state.inbox.waiting.refuse(&mut state.engine, goal, &mut self.ticket, &(), *error);
+                state.inbox.waiting.refuse(&mut state.engine, goal, &mut self.ticket, CALLER, *error);
                 state.wake_waiting();
             }
         })

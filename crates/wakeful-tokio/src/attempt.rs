@@ -1,12 +1,15 @@
 //! A call that is repeated until the engine takes it or refuses it for good. Meanwhile it keeps its own bytes, and waits in the library's
 //! `WaitQueue`.
 
+use std::hash::BuildHasher;
 use std::task::{Context, Poll, ready};
 
-use tokio::task::coop;
+use rustc_hash::FxBuildHasher;
+use tokio::runtime;
+use tokio::task::{self, coop};
 use tokio::time::Instant;
 use wakeful::SendError;
-use wakeful::internal::{Goal, Ticket};
+use wakeful::internal::{Caller, Goal, Ticket};
 
 use crate::lock::Lock;
 use crate::state::State;
@@ -22,6 +25,8 @@ pub(crate) struct Attempt<'a> {
     state: &'a Lock,
     goal: Goal<'a>,
     ticket: Option<Ticket>,
+    /// The task that has begun the call, once that matters. It may pass the future on.
+    caller: Option<Caller>,
     deadline: Option<(Instant, Ticket)>,
     pub(crate) refusal: Option<Refusal>,
 }
@@ -29,7 +34,7 @@ pub(crate) struct Attempt<'a> {
 impl<'a> Attempt<'a> {
     #[inline]
     pub(crate) fn new(state: &'a Lock, goal: Goal<'a>) -> Self {
-        Self { state, goal, ticket: None, deadline: None, refusal: None }
+        Self { state, goal, ticket: None, caller: None, deadline: None, refusal: None }
     }
 
     #[inline]
@@ -63,15 +68,16 @@ impl<'a> Attempt<'a> {
 
     #[inline(never)]
     fn is_held_back(&mut self, state: &mut State, context: &Context<'_>) -> bool {
-        let error =
-            state.host.waiting.holds_back(&mut state.engine, self.goal, &mut self.ticket, context.waker());
+        let caller = (*self.caller.get_or_insert_with(present_task), context.waker());
+        let error = state.host.waiting.holds_back(&mut state.engine, self.goal, &mut self.ticket, caller);
         self.follow(state, error);
         error.is_some()
     }
 
     #[inline(never)]
     fn note_refusal(&mut self, state: &mut State, context: &Context<'_>, error: SendError) {
-        state.host.waiting.refuse(&mut state.engine, self.goal, &mut self.ticket, context.waker(), error);
+        let caller = (*self.caller.get_or_insert_with(present_task), context.waker());
+        state.host.waiting.refuse(&mut state.engine, self.goal, &mut self.ticket, caller, error);
         self.follow(state, Some(error));
     }
 
@@ -88,6 +94,13 @@ impl<'a> Attempt<'a> {
         self.deadline.replace((at, ticket)).inspect(|earlier| deadlines.remove(*earlier));
         deadlines.insert((at, ticket), context.waker());
     }
+}
+
+/// All callers that are no tasks of tokio count as one, and so keep their order.
+fn present_task() -> Caller {
+    let task = FxBuildHasher.hash_one(task::try_id());
+    let has_threads = runtime::Handle::try_current().is_ok_and(|it| it.metrics().num_workers() > 1);
+    if has_threads { Caller::Parallel(task) } else { Caller::Serial(task) }
 }
 
 impl Drop for Attempt<'_> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
 use wakeful::internal::{
-    Answer, Answers, CHECK_INTERVAL, Deferrable, Load, Rules, Source, Ticket, WaitQueue, flush_at_drop,
+    Answer, Answers, CHECK_INTERVAL, Deferrable, Load, Source, Ticket, WaitQueue, flush_at_drop,
     has_deferred, needs_checks, note_wait,
 };
 use wakeful::{
@@ -36,8 +36,8 @@ const EVENTS: Load = Load { records: 16_384, bytes: 64 << 20 };
 /// How long messages wait for a stream before their senders are told not to count on them. Until then no later message
 /// of the same connection is confirmed, and the drain of a sender waits.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(10);
-/// Tasks keep the order of their calls.
-const RULES: Rules = Rules { look_interval: Duration::from_millis(10), lets_pass: false };
+/// A woken call that its task does not poll holds up the calls behind it for three times as long.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) struct State {
     pub(crate) engine: Engine,
@@ -130,7 +130,7 @@ impl State {
             feeds: Feeds::new(engine.waker()),
             deadlines: Deadlines::new(engine.waker()),
             pace: Pace::new(),
-            waiting: WaitQueue::new(RULES),
+            waiting: WaitQueue::new(LOOK_INTERVAL),
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,

@@ -6,8 +6,9 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use smallvec::SmallVec;
 
-use super::{Ticket, WaitQueue};
+use super::{Ticket, WaitQueue, Waiter};
 use crate::engine::Engine;
+use crate::error::SendError;
 use crate::layer::goal::LineId;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
@@ -24,7 +25,7 @@ impl<W: Clone> WaitQueue<W> {
             self.grant_in_order(core);
         }
         if self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
-            self.look_at = Some(core.clock.now().plus(self.rules.look_interval));
+            self.look_at = Some(core.clock.now().plus(self.look_interval));
         }
     }
 
@@ -61,12 +62,12 @@ impl<W: Clone> WaitQueue<W> {
                     && !self.grants.values().any(|other| need.competes_with(*other))
             };
             let Some(line) = self.lines.get_mut(&id).filter(|_| has_place) else {
-                self.ready.extend((self.lines[&id].granted == 0).then_some(id));
+                self.ready.extend(self.lines[&id].granted.is_empty().then_some(id));
                 continue;
             };
             line.waiting.remove(&ticket);
-            line.granted += 1;
-            self.grants.insert(ticket, need);
+            line.granted.insert(ticket);
+            self.grants.extend(need.pool.map(|_| (ticket, need)));
             oldest.extend(self.next_of(id));
             self.wake(ticket);
         }
@@ -74,10 +75,7 @@ impl<W: Clone> WaitQueue<W> {
 
     /// Returns the waiter of a line that may be next to get a grant.
     fn next_of(&self, id: LineId) -> Option<Reverse<(Ticket, LineId)>> {
-        let line = self
-            .lines
-            .get(&id)
-            .filter(|it| it.obstacle.is_none() && (it.granted == 0 || it.route.any_of.is_some()))?;
+        let line = self.lines.get(&id).filter(|it| it.has_grant_left())?;
         line.waiting.first().map(|ticket| Reverse((*ticket, id)))
     }
 
@@ -85,9 +83,25 @@ impl<W: Clone> WaitQueue<W> {
         self.grants.remove(&ticket);
         let id = self.waiters.get(&ticket)?.line;
         let line = self.lines.get_mut(&id)?;
-        line.granted -= 1;
+        line.granted.remove(&ticket);
         line.waiting.insert(ticket);
         self.next_of(id)
+    }
+
+    /// Returns what keeps a waiter from trying now.
+    pub(super) fn use_grant(&mut self, ticket: Ticket) -> Option<SendError> {
+        let Waiter { line: id, caller, .. } = *self.waiters.get(&ticket)?;
+        let line = self.lines.get_mut(&id)?;
+        let (error, has_grant) = (line.error, line.granted.contains(&ticket));
+        if has_grant && !line.is_too_early(ticket, caller) {
+            self.woken.remove(&ticket);
+            return None;
+        }
+        // A grant that it has got only now has woken it, so it will run behind those that it follows.
+        if has_grant && !self.woken.contains_key(&ticket) {
+            line.shrink_window(ticket);
+        }
+        Some(error)
     }
 
     fn wake(&mut self, ticket: Ticket) {

@@ -3,9 +3,13 @@
 //! Each call waits in the [line](super::goal) of its destination. A line whose call the engine has refused is *blocked*, and filed under its
 //! *obstacle*. An event unblocks only the lines whose obstacle it can have cleared, so a turn costs nothing for the others.
 //!
-//! A waiter of a line that is not blocked gets a *grant*, and is woken. Most lines have one grant at a time, which keeps their order. A line
-//! that can use any member of a pool has one for each free place, so all are filled at once. Within a pool, the older request goes first: a
-//! grant is put off, or taken back, while an older request could need the same place.
+//! A waiter of a line that is not blocked gets a *grant*, and is woken. Outside a pool, the oldest waiters have the grants, as many as the
+//! line's *window*. It is one after a refusal, and grows by one with each accepted call, up to a limit. So scarce room goes to the oldest call,
+//! and a line with plenty of room ends quickly, although its callers call again. A call with a grant still follows some earlier ones: see
+//! [`Caller`]. If it tries too early, the window shrinks to the calls before it, and the others are woken again in their order.
+//!
+//! A line that can use any member of a pool has one grant for each free place, so all are filled at once. A pool's other lines have one.
+//! Within a pool, the older request goes first: a grant is put off, or taken back, while an older request could need the same place.
 //!
 //! For example, request 1 waits for the owner of its key, A, and requests 2 and 3 for any member. Places return at A and B. Requests 1 and 2
 //! get grants. A new request for B waits for them, because it is younger.
@@ -15,6 +19,7 @@
 
 mod grants;
 mod groups;
+mod line;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
@@ -23,25 +28,18 @@ use std::time::{Duration, Instant};
 use smallvec::SmallVec;
 
 use self::groups::Group;
+pub use self::line::Caller;
+use self::line::Line;
 use super::goal::{Filing, Goal, LineId, Need, Route};
 use super::source::Source;
 use super::start::Start;
 use crate::clock::RealTime;
+use crate::collections::route_hash::RouteHashes;
 use crate::engine::Engine;
 use crate::error::{NoRoute, SendError};
 use crate::host::{Event, SessionEvent};
 use crate::state::Core;
 use crate::state::topology::handover::Awaited;
-
-/// How the callers of a layer behave.
-#[derive(Debug, Clone, Copy)]
-pub struct Rules {
-    /// The least time between two looks for woken calls that do not try.
-    pub look_interval: Duration,
-    /// Whether a new call passes those that only the line has held back, except in a pool. Threads that send in loops would otherwise never
-    /// leave the line, and pay for a wake-up with each call.
-    pub lets_pass: bool,
-}
 
 /// The position of a call in the order of all calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,34 +59,23 @@ enum Obstacle {
 
 struct Waiter<W> {
     line: LineId,
+    caller: Caller,
     waker: W,
     /// For a call by key, its class and the hash of its key.
     key: Option<(u64, u64)>,
-    was_refused: bool,
     is_call: bool,
-}
-
-struct Line {
-    route: Route,
-    /// Its waiters without a grant.
-    waiting: BTreeSet<Ticket>,
-    /// How many have a grant, and how many the engine has refused.
-    granted: usize,
-    refused: usize,
-    /// The engine's last refusal.
-    error: SendError,
-    obstacle: Option<Obstacle>,
 }
 
 /// The waiting calls of one engine. `W` is what its layer needs to wake one.
 pub struct WaitQueue<W> {
-    rules: Rules,
+    look_interval: Duration,
     waiters: BTreeMap<Ticket, Waiter<W>>,
-    lines: HashMap<LineId, Line>,
-    groups: HashMap<u64, Group>,
+    lines: HashMap<LineId, Line, RouteHashes>,
+    groups: HashMap<u64, Group, RouteHashes>,
     blocked: BTreeSet<(Obstacle, LineId)>,
     /// The lines that are not blocked, and may need a further grant.
     ready: BTreeSet<LineId>,
+    /// The grants in pools.
     grants: BTreeMap<Ticket, Need>,
     /// The waiters that were woken and have not tried, each with the looks since.
     woken: BTreeMap<Ticket, u8>,
@@ -106,12 +93,12 @@ pub struct WaitQueue<W> {
 }
 
 impl<W: Clone> WaitQueue<W> {
-    /// Returns an empty queue.
-    pub fn new(rules: Rules) -> Self {
+    /// Returns an empty queue. `look_interval` is the least time between two looks for woken calls that do not try.
+    pub fn new(look_interval: Duration) -> Self {
         let (waiters, lines, groups, blocked, ready, grants, woken, to_wake, start) = Default::default();
         let (issued, calls, places_freed, hasher) = (0, 0, 0, RandomState::new());
         Self {
-            rules,
+            look_interval,
             waiters,
             lines,
             groups,
@@ -155,32 +142,30 @@ impl<W: Clone> WaitQueue<W> {
         engine: &mut Engine,
         goal: Goal<'_>,
         ticket: &mut Option<Ticket>,
-        waker: &W,
+        (caller, waker): (Caller, &W),
     ) -> Option<SendError> {
         let core = engine.core_ref();
         self.follow_places(core);
+        ticket.inspect(|ticket| _ = self.woken.remove(ticket));
         if let Some(waiter) = ticket.and_then(|it| self.waiters.get_mut(&it)) {
             waiter.waker.clone_from(waker);
         } else if !self.waiters.is_empty() {
             let filing = Filing::of(core, &self.hasher, goal, self.issued);
             let (route, awaited) = self.route(core, &filing);
-            if ticket.is_some() || self.must_join(&route) {
-                self.join(core, ticket, (goal, filing, route, awaited), waker);
+            if ticket.is_some() || self.must_join(&route, caller) {
+                self.join(core, ticket, (goal, filing, route, awaited), (caller, waker));
             }
         }
         self.settle(engine);
         // A hasty call shortens the start even while it waits behind others.
         let is_early =
             matches!(goal, Goal::Call { to, timeout, .. } if self.start.holds_back(engine, to, timeout));
-        if let Some(ticket) = ticket {
-            self.woken.remove(ticket);
-            if let Some(waiter) = self.waiters.get(ticket).filter(|_| !self.grants.contains_key(ticket)) {
-                return Some(self.lines[&waiter.line].error);
-            }
+        if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket)) {
+            return Some(error);
         }
         let error = SendError::RouteNotConnected(NoRoute::Unavailable);
         is_early.then(|| {
-            self.refuse(engine, goal, ticket, waker, error);
+            self.refuse(engine, goal, ticket, (caller, waker), error);
             error
         })
     }
@@ -191,7 +176,7 @@ impl<W: Clone> WaitQueue<W> {
         engine: &mut Engine,
         goal: Goal<'_>,
         ticket: &mut Option<Ticket>,
-        waker: &W,
+        (caller, waker): (Caller, &W),
         error: SendError,
     ) {
         let core = engine.core_ref();
@@ -201,9 +186,9 @@ impl<W: Clone> WaitQueue<W> {
         let (route, awaited) = self.route(core, &filing);
         ticket.inspect(|ticket| _ = self.remove(*ticket));
         let id = route.line;
-        let own = self.join(core, ticket, (goal, filing, route, awaited), waker);
+        let own = self.join(core, ticket, (goal, filing, route, awaited), (caller, waker));
         self.unblock_line(id);
-        let (Some(line), Some(waiter)) = (self.lines.get_mut(&id), self.waiters.get_mut(&own)) else {
+        let (Some(line), Some(waiter)) = (self.lines.get_mut(&id), self.waiters.get(&own)) else {
             return;
         };
         let obstacle = match (error, &line.route) {
@@ -221,7 +206,8 @@ impl<W: Clone> WaitQueue<W> {
             _ => Obstacle::AnyRoom,
         };
         let had_route = !matches!(std::mem::replace(&mut line.error, error), SendError::RouteNotConnected(_));
-        (waiter.was_refused, line.refused, line.obstacle) = (true, line.refused + 1, Some(obstacle));
+        line.obstacle = Some(obstacle);
+        line.shrink_window(Ticket(0));
         self.blocked.insert((obstacle, id));
         // The wait for a peer can have a limit of its own, which must begin for all.
         if had_route && obstacle == Obstacle::Route {
@@ -233,16 +219,13 @@ impl<W: Clone> WaitQueue<W> {
 
     /// Removes a call that `was_accepted`, or waits no longer.
     pub fn leave(&mut self, engine: &mut Engine, ticket: Ticket, was_accepted: bool) {
-        let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
+        let (core, waiter) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| (it.line, it.caller)));
         self.follow_places(core);
         self.remove(ticket);
-        if let Some((id, line)) =
-            id.filter(|_| was_accepted).and_then(|id| Some((id, self.lines.get_mut(&id)?)))
+        if let Some((id, caller)) = waiter.filter(|_| was_accepted)
+            && let Some(line) = self.lines.get_mut(&id)
         {
-            // The others have a route now, and wait only for their turn.
-            if matches!(line.error, SendError::RouteNotConnected(_)) {
-                line.error = SendError::WouldBlock;
-            }
+            line.note_accepted(caller);
             // If it has taken its member's last place, the next request need not try to learn that.
             if let (Some(_), Some(member), None) = (line.route.pool, line.route.member, line.obstacle)
                 && member.has_place(core) == Some(false)
@@ -254,12 +237,12 @@ impl<W: Clone> WaitQueue<W> {
         self.settle(engine);
     }
 
-    fn must_join(&self, route: &Route) -> bool {
+    fn must_join(&self, route: &Route, caller: Caller) -> bool {
         let line = self.lines.get(&route.line);
         if route.pool.is_some() {
             line.is_some() || !self.ready.is_empty() || self.grants.values().any(|it| it.pool == route.pool)
         } else {
-            line.is_some_and(|line| !self.rules.lets_pass || line.refused > 0)
+            line.is_some_and(|line| !line.lets_pass(caller))
         }
     }
 
@@ -268,7 +251,7 @@ impl<W: Clone> WaitQueue<W> {
         core: &Core,
         ticket: &mut Option<Ticket>,
         (goal, filing, route, awaited): (Goal<'_>, Filing, Route, Option<Awaited>),
-        waker: &W,
+        (caller, waker): (Caller, &W),
     ) -> Ticket {
         self.issued += 1;
         let (ticket, mut key) = (*ticket.get_or_insert(Ticket(self.issued)), None);
@@ -279,28 +262,15 @@ impl<W: Clone> WaitQueue<W> {
         }
         let is_call = !matches!(goal, Goal::Change);
         self.calls += usize::from(is_call);
-        self.insert(
-            ticket,
-            Waiter { line: route.line, waker: waker.clone(), key, was_refused: false, is_call },
-            route,
-        );
+        self.insert(ticket, Waiter { line: route.line, caller, waker: waker.clone(), key, is_call }, route);
         ticket
     }
 
     fn insert(&mut self, ticket: Ticket, waiter: Waiter<W>, route: Route) {
-        let (id, error) = (route.line, SendError::WouldBlock);
-        let new = || Line {
-            route: route.clone(),
-            waiting: BTreeSet::new(),
-            granted: 0,
-            refused: 0,
-            error,
-            obstacle: None,
-        };
-        let line = self.lines.entry(id).or_insert_with(new);
+        let id = route.line;
+        let line = self.lines.entry(id).or_insert_with(|| Line::new(route.clone()));
         line.route = route;
-        line.waiting.insert(ticket);
-        line.refused += usize::from(waiter.was_refused);
+        line.add(ticket, waiter.caller);
         if line.obstacle.is_none() {
             self.ready.insert(id);
         }
@@ -321,14 +291,11 @@ impl<W: Clone> WaitQueue<W> {
     fn take_from_line(&mut self, ticket: Ticket) -> Option<Waiter<W>> {
         let waiter = self.waiters.remove(&ticket)?;
         let line = self.lines.get_mut(&waiter.line)?;
-        let had_grant = self.grants.remove(&ticket).is_some();
-        let was_first = had_grant || line.waiting.first() == Some(&ticket);
-        line.waiting.remove(&ticket);
-        line.granted -= usize::from(had_grant);
-        line.refused -= usize::from(waiter.was_refused);
-        let is_empty = line.waiting.is_empty() && line.granted == 0;
+        self.grants.remove(&ticket);
+        let was_first = line.remove(ticket, waiter.caller);
+        let is_empty = line.waiting.is_empty() && line.granted.is_empty();
         // The next call may be smaller, or have another key. Free places are counted again only after the last grant.
-        if was_first && line.granted == 0 {
+        if was_first && (line.granted.is_empty() || line.route.pool.is_none()) {
             self.unblock_line(waiter.line);
         }
         if is_empty {

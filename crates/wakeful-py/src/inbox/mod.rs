@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
-use wakeful::internal::{Answers, Load, Rules, Share, Source, WaitQueue};
+use wakeful::internal::{Answers, Load, Share, Source, WaitQueue};
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
 use self::pauses::{Pauses, Slowed};
@@ -26,7 +26,7 @@ use crate::process::Process;
 use crate::values::Packet;
 
 /// A woken thread can wait long for the GIL. Only a signal handler that waits for its own interrupted call needs the looks.
-const RULES: Rules = Rules { look_interval: Duration::from_millis(100), lets_pass: true };
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The ceiling of a load, as a multiple of its bound.
 const CEILING: usize = 64;
@@ -188,7 +188,7 @@ impl Inbox {
             is_strict: false,
             may_suggest_thread: false,
             stall: None,
-            waiting: WaitQueue::new(RULES),
+            waiting: WaitQueue::new(LOOK_INTERVAL),
             wants_writable: false,
             is_stopped: false,
             unconfirmed: 0,

@@ -2,8 +2,9 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use tokio::task::JoinSet;
 use wakeful::{Endpoint, Engine, NoRoute, Registration, SendError, Server, Transport, Weight};
 
 use crate::support::*;
@@ -47,6 +48,29 @@ fn waiting_sends_leave_in_order_also_if_the_first_gives_up() {
         let mut messages = server.messages(&work);
         assert_eq!(&messages.recv().await.unwrap().parts[0], b"second");
         assert_eq!(&messages.recv().await.unwrap().parts[0], b"third");
+    });
+}
+
+/// The callers begin before their connection is ready, so they first wait in a line.
+#[test]
+fn a_line_ends_although_each_of_its_callers_calls_again() {
+    everywhere(async |transport| {
+        let new = || wakeful_tokio::spawn(builder(transport).build().unwrap()).unwrap();
+        let (server, caller, work) = (new(), new(), channel("work"));
+        connect(&caller, &work, "caller", serve(&server, &work));
+        tokio::spawn(echo(server.requests(&work)));
+        let (mut callers, replies) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..500 {
+            let (caller, work, replies) = (caller.clone(), work.clone(), Arc::clone(&replies));
+            callers.spawn(async move {
+                while caller.request(&work, &[b"?"], LONG).await.is_ok() {
+                    replies.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        until(|| replies.load(Ordering::Relaxed) > 0 && caller.with(|it| it.snapshot().calls_waiting) == 0)
+            .await;
+        assert!(callers.try_join_next().is_none(), "a request has failed");
     });
 }
 

@@ -1,0 +1,122 @@
+//! The calls that wait for one destination, and which of them may go before which.
+
+use std::collections::BTreeSet;
+
+use super::{Obstacle, Ticket};
+use crate::error::SendError;
+use crate::layer::goal::Route;
+
+/// With less, a long line would move more slowly on a busy runtime. With more, a refusal would waste more wake-ups.
+const WINDOW_MAX: usize = 128;
+
+/// Who makes a call. Outside a pool, this decides which earlier calls it must follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caller {
+    /// It makes one call at a time, as a thread or a coroutine does. It follows no call that has a grant.
+    Single,
+    /// A task that runs beside others, in no order. It follows its own calls.
+    Parallel(u64),
+    /// A task that shares one thread with the others. It follows all calls. Once a call of it has left the line, it follows only its own,
+    /// until that of another task leaves. Otherwise tasks that send in loops would take turns after each call.
+    Serial(u64),
+}
+
+impl Caller {
+    fn task(self) -> Option<u64> {
+        match self {
+            Self::Single => None,
+            Self::Parallel(task) | Self::Serial(task) => Some(task),
+        }
+    }
+}
+
+pub(super) struct Line {
+    pub(super) route: Route,
+    /// Its waiters without a grant, and those with one. Outside a pool, the oldest have the grants.
+    pub(super) waiting: BTreeSet<Ticket>,
+    pub(super) granted: BTreeSet<Ticket>,
+    /// All of them, by their tasks.
+    by_task: BTreeSet<(u64, Ticket)>,
+    /// Outside a pool, how many may have a grant.
+    window: usize,
+    last_accepted: Option<Caller>,
+    /// The engine's last refusal.
+    pub(super) error: SendError,
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+impl Line {
+    pub(super) fn new(route: Route) -> Self {
+        let (waiting, granted, by_task, last_accepted, obstacle) = Default::default();
+        Self {
+            route,
+            waiting,
+            granted,
+            by_task,
+            window: 1,
+            last_accepted,
+            error: SendError::WouldBlock,
+            obstacle,
+        }
+    }
+
+    pub(super) fn add(&mut self, ticket: Ticket, caller: Caller) {
+        self.waiting.insert(ticket);
+        self.by_task.extend(caller.task().map(|task| (task, ticket)));
+        // A call that comes back, or moves with its key, can be older than some that have grants. The youngest gives way.
+        if self.route.pool.is_none() && self.granted.last() > Some(&ticket) {
+            self.waiting.extend(self.granted.pop_last());
+        }
+    }
+
+    /// Removes a waiter, and returns whether it was first or had a grant.
+    pub(super) fn remove(&mut self, ticket: Ticket, caller: Caller) -> bool {
+        let was_first = self.granted.remove(&ticket) || self.waiting.first() == Some(&ticket);
+        self.waiting.remove(&ticket);
+        caller.task().inspect(|task| _ = self.by_task.remove(&(*task, ticket)));
+        was_first
+    }
+
+    /// Notes that the engine has accepted the call of a waiter.
+    pub(super) fn note_accepted(&mut self, caller: Caller) {
+        // The others have a route now, and wait only for their turn.
+        if matches!(self.error, SendError::RouteNotConnected(_)) {
+            self.error = SendError::WouldBlock;
+        }
+        if self.route.pool.is_none() {
+            (self.window, self.last_accepted) = (WINDOW_MAX.min(self.window + 1), Some(caller));
+        }
+    }
+
+    /// Outside a pool, takes back the grants from a ticket on, and gives no further one until a call has left.
+    pub(super) fn shrink_window(&mut self, from: Ticket) {
+        if self.route.pool.is_none() {
+            self.waiting.extend(self.granted.extract_if(from.., |_| true));
+            self.window = self.granted.len().max(1);
+        }
+    }
+
+    /// Returns whether a further call may get a grant. In a pool, it also needs a place.
+    pub(super) fn has_grant_left(&self) -> bool {
+        self.obstacle.is_none() && (self.granted.len() < self.window || self.route.any_of.is_some())
+    }
+
+    /// Returns whether a call with a grant must still follow an earlier one.
+    pub(super) fn is_too_early(&self, ticket: Ticket, caller: Caller) -> bool {
+        match caller {
+            _ if self.route.pool.is_some() => false,
+            Caller::Single => false,
+            Caller::Serial(_) if self.last_accepted != Some(caller) => {
+                self.granted.first().is_some_and(|first| *first < ticket)
+            }
+            Caller::Parallel(task) | Caller::Serial(task) => {
+                self.by_task.range((task, Ticket(0))..(task, ticket)).next().is_some()
+            }
+        }
+    }
+
+    /// Returns whether a new call would get a grant and could try at once.
+    pub(super) fn lets_pass(&self, caller: Caller) -> bool {
+        self.waiting.is_empty() && self.has_grant_left() && !self.is_too_early(Ticket(u64::MAX), caller)
+    }
+}
