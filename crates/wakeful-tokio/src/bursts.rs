@@ -33,13 +33,16 @@ impl Bursts {
         !self.has_call_since_turn && self.lone_calls_missing == 0
     }
 
-    /// Returns whether a call has followed another since the last turn, both were one-way, and the clock has not ticked since.
+    /// Returns whether a one-way call has followed another call since the last turn.
+    #[inline]
+    pub(crate) fn is_one_way(&self) -> bool {
+        self.has_call_since_turn && self.was_one_way && self.lone_calls_missing == LONE_CALLS_MIN
+    }
+
+    /// Returns whether that is so, and the clock has not ticked since.
     #[inline]
     pub(crate) fn is_under_way(&self, now: i64) -> bool {
-        now - self.sent_at < TURN_NANOS
-            && self.has_call_since_turn
-            && self.was_one_way
-            && self.lone_calls_missing == LONE_CALLS_MIN
+        now - self.sent_at < TURN_NANOS && self.is_one_way()
     }
 
     /// Notes a request or an answer.

@@ -17,6 +17,7 @@ use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, 
 use crate::clock;
 use crate::handle::{Handle, Shared};
 use crate::lock::Lock;
+use crate::rests::Rests;
 use crate::state::{Dispatcher, State};
 
 /// How long an engine that nobody uses any more goes on delivering what its calls have accepted.
@@ -72,7 +73,8 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
     let waker = engine.waker();
     let state = Arc::new(Lock::new(State::new(engine)));
     let (handle, users) = Handle::new(Arc::clone(&state), waker);
-    let mut driver = Driver { state, users, sessions, armed: clock::now(), is_lingering: false };
+    let mut driver =
+        Driver { state, users, sessions, armed: clock::now(), is_lingering: false, rests: Rests::default() };
     runtime.spawn(async move {
         let mut timer = pin!(timer);
         if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
@@ -91,6 +93,7 @@ struct Driver {
     /// When the timer fires, by the real clock. That of tokio may be paused or advanced.
     armed: Instant,
     is_lingering: bool,
+    rests: Rests,
 }
 
 impl Driver {
@@ -101,6 +104,11 @@ impl Driver {
         mut timer: Pin<&mut Sleep>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
+        // tokio's timers are too coarse for a rest.
+        if self.rests.is_resting(clock::now) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         // Input that arrives during the turn must set the flag again, so clear it first.
         if let Poll::Ready(mut readable) = descriptor.poll_read_ready(context)? {
             readable.clear_ready();
@@ -138,9 +146,11 @@ impl Driver {
         // Even without a handler, a turn can run the user's code: rustls and tungstenite call the logger directly.
         let report = self.state.lend(|State { engine, host }| {
             let mut end = None;
+            self.state.take_awaited();
             loop {
                 // `turn_for` would fill the queues with a flood, behind which a quiet peer's record must wait.
                 let report = engine.turn(&mut with_sessions(host, &mut sessions));
+                self.rests.note_turn(host.has_only_written(&report) && self.state.take_awaited(), clock::now);
                 host.finish_turn(&report, engine);
                 let wants_more = report.work_left && report.polled().is_ok() && host.is_filling_batch();
                 if !wants_more || clock::now() >= *end.get_or_insert_with(|| clock::now() + BATCH_TIME_MAX) {

@@ -5,6 +5,7 @@
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::thread::{self, ThreadId};
@@ -17,6 +18,8 @@ type Job = Box<dyn FnOnce(&mut State) + Send>;
 
 pub(crate) struct Lock {
     state: Mutex<State>,
+    /// Set by each thread that finds the lock taken.
+    is_awaited: AtomicBool,
     /// The thread that runs a user's closure under the lock, and what it has deferred.
     loan: Mutex<Option<(ThreadId, Vec<Job>)>>,
 }
@@ -28,7 +31,7 @@ fn whole<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Lock {
     pub(crate) fn new(state: State) -> Self {
-        Self { state: Mutex::new(state), loan: Mutex::new(None) }
+        Self { state: Mutex::new(state), is_awaited: AtomicBool::new(false), loan: Mutex::new(None) }
     }
 
     /// Takes the lock. Returns `None` within a user's closure, which has it already.
@@ -42,7 +45,13 @@ impl Lock {
     fn wait_unless_lent(&self) -> Option<MutexGuard<'_, State>> {
         let is_lent =
             whole(&self.loan).as_ref().is_some_and(|(borrower, _)| *borrower == thread::current().id());
+        self.is_awaited.fetch_or(!is_lent, Relaxed);
         (!is_lent).then(|| whole(&self.state))
+    }
+
+    /// Returns whether a thread has begun to wait for the lock since the last call of this.
+    pub(crate) fn take_awaited(&self) -> bool {
+        self.is_awaited.swap(false, Relaxed)
     }
 
     #[inline]
