@@ -80,8 +80,10 @@ pub struct Job {
     pub is_ipc: bool,
     /// The handler reads the whole message. Otherwise a library that lends its memory would move nothing between the cores.
     pub reads_payload: bool,
-    /// Before each request, the asker spends so long on work that clears the processor's caches.
+    /// Before each request, the asker spends so long on work that clears the processor's caches. A sender under tokio spins before each message.
     pub own_work: Duration,
+    /// How many tasks send under tokio.
+    pub tasks: usize,
     /// wakeful defers its flushes. The other libraries send as they always do.
     pub is_deferred: bool,
     /// wakeful's server calls `turn_for` instead of `turn`.
@@ -112,6 +114,7 @@ impl Job {
             is_ipc: false,
             reads_payload: false,
             own_work: Duration::ZERO,
+            tasks: 1,
             is_deferred: false,
             repeats_turns: matches!(traffic, Traffic::Bursts | Traffic::Singles),
             millis: 500,

@@ -3,10 +3,12 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 
+use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use wakeful::{ChannelName, Client, EngineBuilder, Server};
 use wakeful_benchkit::engine::{PATIENCE, rid};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+use wakeful_benchkit::system::spin;
 use wakeful_tokio::{Handle, Incoming, Message};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +24,7 @@ impl WakefulTokio {
             || job.is_deferred
             || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
         let engine = EngineBuilder::new().deferred_flush(is_deferred);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
     }
 }
@@ -117,5 +119,39 @@ impl Library for WakefulTokio {
                 trips.replied();
             }
         });
+    }
+}
+
+/// The tasks of a job send on a runtime with so many threads, with the default settings.
+pub struct Senders(pub usize);
+
+impl Library for Senders {
+    fn serve(&self, job: Job, sink: Sink) {
+        WakefulTokio::Deferred.serve(job, sink);
+    }
+
+    fn stream(&self, job: Job, endpoint: &str, _: Source) {
+        let mut runtime =
+            if self.0 == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+        runtime.worker_threads(self.0).enable_all().build().unwrap().block_on(async {
+            let handle = wakeful_tokio::spawn(EngineBuilder::new().build().unwrap()).unwrap();
+            let channel = dial(&handle, 0, endpoint);
+            let tasks = (0..job.tasks).map(|_| send_for_ever(handle.clone(), channel.clone(), job));
+            tasks.collect::<JoinSet<()>>().join_all().await;
+        });
+    }
+
+    fn ask(&self, _: Job, _: &str, _: &mut Trips) {
+        unreachable!("its table has no requests");
+    }
+}
+
+async fn send_for_ever(handle: Handle, channel: ChannelName, job: Job) {
+    let record = job.payload();
+    loop {
+        if !job.own_work.is_zero() {
+            spin(job.own_work);
+        }
+        handle.send(&channel, &[&record]).await.unwrap();
     }
 }

@@ -31,7 +31,7 @@ use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
 
-use crate::layer::WakefulTokio;
+use crate::layer::{Senders, WakefulTokio};
 use crate::pieces::{Pieces, TokioPieces};
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct]);
@@ -88,7 +88,7 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
-const CONTESTS: [Contest; 6] = [
+const CONTESTS: [Contest; 7] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand messages a second",
@@ -199,6 +199,24 @@ const CONTESTS: [Contest; 6] = [
             Row("trip", "one caller, round trip p50, µs", TRIP, P50),
             Row("few", "4 callers, thousand a second", Job::new(Closed(4), 64), Rate),
             Row("many", "64 callers, thousand a second", Job::new(Closed(64), 64), Rate),
+        ],
+    },
+    Contest {
+        name: "tokio-senders",
+        unit: "thousand messages of 64 B a second",
+        rounds: 9,
+        columns: &[Column("one", "one thread", &[&Senders(1)]), Column("two", "two threads", &[&Senders(2)])],
+        versus: &[],
+        rows: &[
+            Row("task", "one task", Job::new(Singles, 64), Rate),
+            Row("tasks4", "4 tasks", Job { tasks: 4, ..Job::new(Singles, 64) }, Rate),
+            Row("tasks100", "100 tasks", Job { tasks: 100, ..Job::new(Singles, 64) }, Rate),
+            Row(
+                "work",
+                "one task that computes for 1 µs before each",
+                Job { own_work: Duration::from_micros(1), ..Job::new(Singles, 64) },
+                Rate,
+            ),
         ],
     },
 ];
