@@ -623,8 +623,8 @@ typedef struct wakeful_config {
     uint32_t window_bytes_max;
     // By how much all receive windows together may exceed their first 64 KiB. Default 256 MiB; 1 to 1 TiB.
     uint64_t window_budget_bytes;
-    // The longest wait between two attempts to connect. Default 900 ms while nothing answers, and 5 s after
-    // a refusal; 100 ms to 60 s.
+    // The longest wait between two attempts to connect. Default 900 ms while nothing listens, and 5 s after
+    // a refusal or a time-out; 100 ms to 60 s.
     uint64_t retry_wait_max;
     // How long `wakeful_wait` polls before it sleeps. Default none; 1 ns to 100 ms.
     uint64_t spin_time_max;

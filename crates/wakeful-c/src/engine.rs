@@ -60,8 +60,8 @@ pub struct wakeful_config {
     pub window_bytes_max: u32,
     /// By how much all receive windows together may exceed their first 64 KiB. Default 256 MiB; 1 to 1 TiB.
     pub window_budget_bytes: u64,
-    /// The longest wait between two attempts to connect. Default 900 ms while nothing answers, and 5 s after
-    /// a refusal; 100 ms to 60 s.
+    /// The longest wait between two attempts to connect. Default 900 ms while nothing listens, and 5 s after
+    /// a refusal or a time-out; 100 ms to 60 s.
     pub retry_wait_max: u64,
     /// How long `wakeful_wait` polls before it sleeps. Default none; 1 ns to 100 ms.
     pub spin_time_max: u64,

@@ -15,7 +15,7 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
 const SUCCESSOR_PARTS: u32 = 10;
 /// The longest wait by default. An attempt can cost a peer that refuses it a TLS handshake.
 const WAIT_DEFAULT: Duration = Duration::from_secs(5);
-/// The longest wait by default while nothing answers at the endpoint. With more, a peer that starts late would not be found within a
+/// The longest wait by default while nothing listens at the endpoint. With more, a peer that starts late would not be found within a
 /// second. With less, dead endpoints would cost this host more.
 const VACANT_WAIT_DEFAULT: Duration = Duration::from_millis(900);
 
