@@ -1,10 +1,11 @@
 //! The order and the pace of waiting calls outside a pool. The tests decide whether there is room, and when a woken call runs.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use wakeful::internal::{Caller, Goal, Ticket, WaitQueue};
 use wakeful::{Engine, SendError};
-use wakeful_testkit::{Dice, channel, s, transport};
+use wakeful_testkit::{Dice, channel, transport};
 
 const KINDS: [fn(u64) -> Caller; 3] = [|_| Caller::Single, Caller::Parallel, Caller::Serial];
 
@@ -24,7 +25,11 @@ struct Runtime {
 impl Runtime {
     /// Starts without room, and with one waiting call of each of so many tasks.
     fn new(kind: fn(u64) -> Caller, count: u64) -> Self {
-        let (engine, queue) = (transport::direct().build().unwrap(), WaitQueue::new(s(86_400)));
+        Self::with_looks(kind, count, Duration::from_hours(24))
+    }
+
+    fn with_looks(kind: fn(u64) -> Caller, count: u64, interval: Duration) -> Self {
+        let (engine, queue) = (transport::direct().build().unwrap(), WaitQueue::new(interval));
         let (tasks, waiting, woken, accepted) = Default::default();
         let mut runtime = Self { engine, queue, kind, tasks, waiting, woken, accepted, room: 0 };
         (0..count).for_each(|task| assert!(!runtime.call(task)));
@@ -65,6 +70,12 @@ impl Runtime {
         self.take_woken();
     }
 
+    /// Each turn takes a look, if one is due.
+    fn look(&mut self, times: usize) {
+        (0..times).for_each(|_| self.queue.follow(&mut self.engine, false));
+        self.take_woken();
+    }
+
     fn take_woken(&mut self) {
         self.woken.extend(self.queue.take_woken().map(|(_, call)| *call));
     }
@@ -85,14 +96,14 @@ fn a_line_of_a_thousand_moves_by_many_calls_in_each_pass_of_the_runtime() {
         while !runtime.woken.is_empty() {
             passes.push((0..runtime.woken.len()).filter_map(|_| runtime.run(0)).count());
         }
-        assert_eq!(passes, [1, 2, 4, 8, 16, 32, 64, 128, 128, 128, 128, 128, 128, 105]);
+        assert_eq!(passes, [1, 2, 4, 8, 16, 32, 64, 128, 256, 489]);
         assert!(runtime.accepted.into_iter().eq(0..1_000));
     }
 }
 
 #[test]
-fn a_line_ends_although_its_tasks_send_in_loops() {
-    for (kind, tasks) in KINDS.into_iter().flat_map(|kind| [2, 4, 100].map(|tasks| (kind, tasks))) {
+fn a_line_of_threads_or_parallel_tasks_ends_although_they_send_in_loops() {
+    for (kind, tasks) in KINDS[..2].iter().flat_map(|kind| [2, 4, 1_000].map(|tasks| (*kind, tasks))) {
         let mut runtime = Runtime::new(kind, tasks);
         runtime.give_room(1_000_000);
         for _ in 0..3 * tasks {
@@ -119,12 +130,12 @@ fn scarce_room_goes_to_each_task_in_turn_although_the_youngest_runs_first() {
 }
 
 /// Returns the tasks and the accepted calls after random steps, among them polls without a wake-up.
-fn play(seed: u64, kind: fn(u64) -> Caller, task_of: fn(&mut Dice, u64) -> u64) -> (Vec<u64>, Vec<usize>) {
+fn play(seed: u64, kind: fn(u64) -> Caller) -> (Vec<u64>, Vec<usize>) {
     let (mut runtime, dice) = (Runtime::new(kind, 0), &mut Dice(seed));
-    for step in 0..600 {
+    for _ in 0..600 {
         let any = runtime.waiting.keys().copied().nth(dice.roll(runtime.waiting.len() as u64 + 1) as usize);
         match (dice.roll(20), any) {
-            (0..6, _) => _ = runtime.call(task_of(dice, step)),
+            (0..6, _) => _ = runtime.call(dice.roll(3)),
             (6, _) => runtime.give_room(dice.roll(16) as usize),
             (7, Some(call)) => runtime.cancel(call),
             (8, Some(call)) => _ = runtime.attempt(call),
@@ -142,7 +153,7 @@ fn play(seed: u64, kind: fn(u64) -> Caller, task_of: fn(&mut Dice, u64) -> u64) 
 #[test]
 fn the_calls_of_a_task_keep_their_order_however_they_are_polled() {
     for (seed, kind) in (0..60).zip([Caller::Parallel, Caller::Serial].into_iter().cycle()) {
-        let (tasks, accepted) = play(seed, kind, |dice, _| dice.roll(3));
+        let (tasks, accepted) = play(seed, kind);
         assert!(
             (0..3).all(|task| accepted.iter().filter(|call| tasks[**call] == task).is_sorted()),
             "{seed}"
@@ -151,8 +162,43 @@ fn the_calls_of_a_task_keep_their_order_however_they_are_polled() {
 }
 
 #[test]
-fn on_one_thread_the_first_calls_of_all_tasks_keep_their_order() {
+fn on_one_thread_all_calls_keep_their_order() {
     for seed in 0..30 {
-        assert!(play(seed, Caller::Serial, |_, step| step).1.is_sorted(), "seed {seed}");
+        assert!(play(seed, Caller::Serial).1.is_sorted(), "seed {seed}");
     }
+}
+
+#[test]
+fn calls_that_are_polled_slowly_keep_their_places_while_their_line_moves() {
+    let mut runtime = Runtime::with_looks(Caller::Serial, 100, Duration::ZERO);
+    runtime.give_room(1_000);
+    while !runtime.woken.is_empty() {
+        runtime.run(0);
+        if runtime.tasks.len() < 200 {
+            runtime.call(0);
+        }
+        runtime.look(2);
+    }
+    assert!(runtime.accepted.into_iter().eq(0..200));
+}
+
+#[test]
+fn a_call_that_is_not_polled_loses_its_place_only_once_it_holds_up_another() {
+    let mut runtime = Runtime::with_looks(Caller::Serial, 1, Duration::ZERO);
+    runtime.queue.refuse(
+        &mut runtime.engine,
+        Goal::Change,
+        &mut None,
+        (Caller::Single, &9),
+        SendError::WouldBlock,
+    );
+    runtime.give_room(1_000);
+    runtime.woken.clear();
+    runtime.look(10);
+    assert!(runtime.queue.due_at(&runtime.engine).is_none(), "it goes on looking");
+    assert!(!runtime.call(1));
+    runtime.look(2);
+    assert!(runtime.woken.is_empty());
+    runtime.look(1);
+    assert_eq!(runtime.run(0), Some(1));
 }

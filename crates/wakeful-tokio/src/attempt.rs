@@ -1,16 +1,14 @@
 //! A call that is repeated until the engine takes it or refuses it for good. Meanwhile it keeps its own bytes, and waits in the library's
 //! `WaitQueue`.
 
-use std::hash::BuildHasher;
 use std::task::{Context, Poll, ready};
 
-use rustc_hash::FxBuildHasher;
-use tokio::runtime;
-use tokio::task::{self, coop};
+use tokio::task::coop;
 use tokio::time::Instant;
 use wakeful::SendError;
 use wakeful::internal::{Caller, Goal, Ticket};
 
+use crate::callers;
 use crate::lock::Lock;
 use crate::state::State;
 
@@ -68,7 +66,7 @@ impl<'a> Attempt<'a> {
 
     #[inline(never)]
     fn is_held_back(&mut self, state: &mut State, context: &Context<'_>) -> bool {
-        let caller = (*self.caller.get_or_insert_with(present_task), context.waker());
+        let caller = (*self.caller.get_or_insert_with(callers::present), context.waker());
         let error = state.host.waiting.holds_back(&mut state.engine, self.goal, &mut self.ticket, caller);
         self.follow(state, error);
         error.is_some()
@@ -76,7 +74,7 @@ impl<'a> Attempt<'a> {
 
     #[inline(never)]
     fn note_refusal(&mut self, state: &mut State, context: &Context<'_>, error: SendError) {
-        let caller = (*self.caller.get_or_insert_with(present_task), context.waker());
+        let caller = (*self.caller.get_or_insert_with(callers::present), context.waker());
         state.host.waiting.refuse(&mut state.engine, self.goal, &mut self.ticket, caller, error);
         self.follow(state, Some(error));
     }
@@ -94,13 +92,6 @@ impl<'a> Attempt<'a> {
         self.deadline.replace((at, ticket)).inspect(|earlier| deadlines.remove(*earlier));
         deadlines.insert((at, ticket), context.waker());
     }
-}
-
-/// All callers that are no tasks of tokio count as one, and so keep their order.
-fn present_task() -> Caller {
-    let task = FxBuildHasher.hash_one(task::try_id());
-    let has_threads = runtime::Handle::try_current().is_ok_and(|it| it.metrics().num_workers() > 1);
-    if has_threads { Caller::Parallel(task) } else { Caller::Serial(task) }
 }
 
 impl Drop for Attempt<'_> {

@@ -14,6 +14,7 @@ use tokio::time::Sleep;
 use wakeful::internal::{Deferrable, stop_for_good};
 use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
+use crate::callers;
 use crate::clock;
 use crate::handle::{Handle, Shared};
 use crate::lock::Lock;
@@ -75,9 +76,14 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
     let (handle, users) = Handle::new(Arc::clone(&state), waker);
     let mut driver =
         Driver { state, users, sessions, armed: clock::now(), is_lingering: false, rests: Rests::default() };
+    let workers = runtime.metrics().num_workers();
     runtime.spawn(async move {
         let mut timer = pin!(timer);
-        if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
+        let turns = poll_fn(|context| {
+            callers::note_worker(workers);
+            driver.poll(&descriptor, timer.as_mut(), context)
+        });
+        if let Err(error) = turns.await {
             log::error!(logger: Deferrable, "the engine stops, because it cannot wait for input: {error}");
         }
         // A stop waits for the peers, whose tasks may need this thread.

@@ -36,9 +36,12 @@ const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 /// # Calls that wait
 ///
 /// A call that waits for a peer or for room keeps its own bytes. Calls to the same target are served first come,
-/// first served, with two exceptions: messages do not wait behind requests, and records of up to 4 KiB do not wait
-/// behind larger ones. A future that is woken but not polled within about 30 ms loses its place until its next
-/// poll. So a pinned call in a `select!` whose other arm is busy does not hold up other calls.
+/// first served, with three exceptions. Messages do not wait behind requests, and records of up to 4 KiB do not wait
+/// behind larger ones. And on a runtime with several workers, a call can pass those of other tasks once they are woken.
+///
+/// A future that is woken but not polled loses its place if it holds up another for about 30 ms, until its next poll. So a pinned call
+/// in a `select!` whose other arm is busy does not hold up other calls. A task that yields can begin its concurrent calls in any order.
+/// If the order matters, await each call before you begin the next.
 ///
 /// When the first peer of a client or mesh node becomes ready, calls by channel or key wait for the other dials that are under way: for at
 /// most 100 ms, and a tenth of their time-out. So a burst at the start is spread over all peers.

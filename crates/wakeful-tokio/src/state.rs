@@ -345,9 +345,9 @@ impl Dispatcher {
         self.deadlines.armed
     }
 
-    /// Returns whether the present turn has only written a burst of one-way calls, while no reply is awaited.
+    /// Returns whether the present turn has read nothing and written a burst of one-way calls, while no reply is awaited.
     pub(crate) fn has_only_written(&self, report: &Report) -> bool {
-        self.bursts.is_one_way() && self.news.records == 0 && self.calls.is_empty() && !report.work_left
+        self.bursts.is_one_way() && report.records == 0 && self.calls.is_empty() && !report.work_left
     }
 
     /// Wakes the waiting calls for which the turn may have changed something.

@@ -24,7 +24,12 @@ impl<W: Clone> WaitQueue<W> {
         if !self.ready.is_empty() {
             self.grant_in_order(core);
         }
-        if self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
+        self.watch(core);
+    }
+
+    /// Makes a look due if one is needed.
+    pub(super) fn watch(&mut self, core: &Core) {
+        if self.needs_look && self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
             self.look_at = Some(core.clock.now().plus(self.look_interval));
         }
     }
@@ -100,11 +105,13 @@ impl<W: Clone> WaitQueue<W> {
         // A grant that it has got only now has woken it, so it will run behind those that it follows.
         if has_grant && !self.woken.contains_key(&ticket) {
             line.shrink_window(ticket);
+            self.needs_look = true;
         }
         Some(error)
     }
 
     fn wake(&mut self, ticket: Ticket) {
+        self.needs_look = true;
         if let Entry::Vacant(entry) = self.woken.entry(ticket) {
             entry.insert(0);
             self.to_wake.push(ticket);
@@ -116,9 +123,15 @@ impl<W: Clone> WaitQueue<W> {
         waiting.copied().collect::<Vec<_>>().into_iter().for_each(|ticket| self.wake(ticket));
     }
 
-    /// Drops the woken calls that do not try. All behind them are woken, so that further such calls are dropped together.
+    /// Drops the woken calls that hold up others. All behind them are woken, so that further such calls are dropped together.
     pub(super) fn look(&mut self) {
-        self.woken.values_mut().for_each(|looks| *looks += 1);
+        self.needs_look = false;
+        for (ticket, looks) in &mut self.woken {
+            let Some(line) = self.waiters.get(ticket).map(|it| &self.lines[&it.line]) else { continue };
+            *looks = if line.is_held_up() { *looks + 1 } else { 0 };
+            self.needs_look |= line.is_held_up() || line.has_moved;
+        }
+        self.lines.values_mut().for_each(|line| line.has_moved = false);
         let forgotten = self.woken.iter().filter(|(_, looks)| **looks >= LOOKS_MAX);
         let forgotten: Vec<_> =
             forgotten.filter_map(|(ticket, _)| Some((*ticket, self.waiters.get(ticket)?.line))).collect();

@@ -6,9 +6,6 @@ use super::{Obstacle, Ticket};
 use crate::error::SendError;
 use crate::layer::goal::Route;
 
-/// With less, a long line would move more slowly on a busy runtime. With more, a refusal would waste more wake-ups.
-const WINDOW_MAX: usize = 128;
-
 /// Who makes a call. Outside a pool, this decides which earlier calls it must follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
@@ -16,8 +13,7 @@ pub enum Caller {
     Single,
     /// A task that runs beside others, in no order. It follows its own calls.
     Parallel(u64),
-    /// A task that shares one thread with the others. It follows all calls. Once a call of it has left the line, it follows only its own,
-    /// until that of another task leaves. Otherwise tasks that send in loops would take turns after each call.
+    /// A task that may share one thread with others, and so have an order among them. It follows all calls.
     Serial(u64),
 }
 
@@ -39,7 +35,8 @@ pub(super) struct Line {
     by_task: BTreeSet<(u64, Ticket)>,
     /// Outside a pool, how many may have a grant.
     window: usize,
-    last_accepted: Option<Caller>,
+    /// Whether a call was accepted since the last look.
+    pub(super) has_moved: bool,
     /// The engine's last refusal.
     pub(super) error: SendError,
     pub(super) obstacle: Option<Obstacle>,
@@ -47,14 +44,14 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn new(route: Route) -> Self {
-        let (waiting, granted, by_task, last_accepted, obstacle) = Default::default();
+        let (waiting, granted, by_task, has_moved, obstacle) = Default::default();
         Self {
             route,
             waiting,
             granted,
             by_task,
             window: 1,
-            last_accepted,
+            has_moved,
             error: SendError::WouldBlock,
             obstacle,
         }
@@ -78,13 +75,13 @@ impl Line {
     }
 
     /// Notes that the engine has accepted the call of a waiter.
-    pub(super) fn note_accepted(&mut self, caller: Caller) {
+    pub(super) fn note_accepted(&mut self) {
         // The others have a route now, and wait only for their turn.
         if matches!(self.error, SendError::RouteNotConnected(_)) {
             self.error = SendError::WouldBlock;
         }
         if self.route.pool.is_none() {
-            (self.window, self.last_accepted) = (WINDOW_MAX.min(self.window + 1), Some(caller));
+            (self.window, self.has_moved) = (self.window.saturating_add(1), true);
         }
     }
 
@@ -106,13 +103,14 @@ impl Line {
         match caller {
             _ if self.route.pool.is_some() => false,
             Caller::Single => false,
-            Caller::Serial(_) if self.last_accepted != Some(caller) => {
-                self.granted.first().is_some_and(|first| *first < ticket)
-            }
-            Caller::Parallel(task) | Caller::Serial(task) => {
-                self.by_task.range((task, Ticket(0))..(task, ticket)).next().is_some()
-            }
+            Caller::Serial(_) => self.granted.first().is_some_and(|first| *first < ticket),
+            Caller::Parallel(task) => self.by_task.range((task, Ticket(0))..(task, ticket)).next().is_some(),
         }
+    }
+
+    /// Returns whether its woken calls may keep another call waiting. In a pool, that can be one of any line.
+    pub(super) fn is_held_up(&self) -> bool {
+        self.route.pool.is_some() || (self.obstacle.is_none() && !self.has_moved && !self.waiting.is_empty())
     }
 
     /// Returns whether a new call would get a grant and could try at once.

@@ -4,9 +4,9 @@
 //! *obstacle*. An event unblocks only the lines whose obstacle it can have cleared, so a turn costs nothing for the others.
 //!
 //! A waiter of a line that is not blocked gets a *grant*, and is woken. Outside a pool, the oldest waiters have the grants, as many as the
-//! line's *window*. It is one after a refusal, and grows by one with each accepted call, up to a limit. So scarce room goes to the oldest call,
-//! and a line with plenty of room ends quickly, although its callers call again. A call with a grant still follows some earlier ones: see
-//! [`Caller`]. If it tries too early, the window shrinks to the calls before it, and the others are woken again in their order.
+//! line's *window*. It is one after a refusal, and grows by one with each accepted call. So scarce room goes to the oldest call, and a line
+//! with plenty of room ends quickly, although its callers call again. A call with a grant still follows some earlier ones: see [`Caller`].
+//! If it tries too early, the window shrinks to the calls before it, and the others are woken again in their order.
 //!
 //! A line that can use any member of a pool has one grant for each free place, so all are filled at once. A pool's other lines have one.
 //! Within a pool, the older request goes first: a grant is put off, or taken back, while an older request could need the same place.
@@ -14,8 +14,8 @@
 //! For example, request 1 waits for the owner of its key, A, and requests 2 and 3 for any member. Places return at A and B. Requests 1 and 2
 //! get grants. A new request for B waits for them, because it is younger.
 //!
-//! A woken call may never try, as a future in a `select!` whose other arm is busy. After three looks it is dropped from its line, and joins
-//! again with its old ticket if it ever tries.
+//! A woken call may never try, as a future in a `select!` whose other arm is busy. If it holds up another for three looks, it is dropped
+//! from its line. It joins again with its old ticket if it ever tries.
 
 mod grants;
 mod groups;
@@ -82,6 +82,8 @@ pub struct WaitQueue<W> {
     /// Those of them that the layer has not been told.
     to_wake: Vec<Ticket>,
     look_at: Option<RealTime>,
+    /// Whether a woken call may have begun to hold up another since the last look, or still does.
+    needs_look: bool,
     start: Start,
     issued: u64,
     calls: usize,
@@ -108,6 +110,7 @@ impl<W: Clone> WaitQueue<W> {
             woken,
             to_wake,
             look_at: None,
+            needs_look: false,
             start,
             issued,
             calls,
@@ -161,6 +164,7 @@ impl<W: Clone> WaitQueue<W> {
         let is_early =
             matches!(goal, Goal::Call { to, timeout, .. } if self.start.holds_back(engine, to, timeout));
         if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket)) {
+            self.watch(engine.core_ref());
             return Some(error);
         }
         let error = SendError::RouteNotConnected(NoRoute::Unavailable);
@@ -219,13 +223,13 @@ impl<W: Clone> WaitQueue<W> {
 
     /// Removes a call that `was_accepted`, or waits no longer.
     pub fn leave(&mut self, engine: &mut Engine, ticket: Ticket, was_accepted: bool) {
-        let (core, waiter) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| (it.line, it.caller)));
+        let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
         self.follow_places(core);
         self.remove(ticket);
-        if let Some((id, caller)) = waiter.filter(|_| was_accepted)
+        if let Some(id) = id.filter(|_| was_accepted)
             && let Some(line) = self.lines.get_mut(&id)
         {
-            line.note_accepted(caller);
+            line.note_accepted();
             // If it has taken its member's last place, the next request need not try to learn that.
             if let (Some(_), Some(member), None) = (line.route.pool, line.route.member, line.obstacle)
                 && member.has_place(core) == Some(false)
@@ -271,6 +275,7 @@ impl<W: Clone> WaitQueue<W> {
         let line = self.lines.entry(id).or_insert_with(|| Line::new(route.clone()));
         line.route = route;
         line.add(ticket, waiter.caller);
+        self.needs_look = true;
         if line.obstacle.is_none() {
             self.ready.insert(id);
         }

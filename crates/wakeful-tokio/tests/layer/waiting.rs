@@ -51,6 +51,28 @@ fn waiting_sends_leave_in_order_also_if_the_first_gives_up() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_tasks_of_a_local_set_keep_their_order_on_a_runtime_with_several_workers() {
+    let (server, client, work) = (start(Transport::Direct), start(Transport::Direct), channel("work"));
+    let mut messages = server.messages(&work);
+    connect(&client, &work, "client", serve(&server, &work));
+    let spawn_all = async {
+        for number in 0..2_000_u32 {
+            let (client, work) = (client.clone(), work.clone());
+            tokio::task::spawn_local(
+                async move { client.send(&work, &[&number.to_be_bytes()]).await.unwrap() },
+            );
+            if number >= 500 {
+                tokio::task::yield_now().await;
+            }
+        }
+        for number in 0..2_000_u32 {
+            assert_eq!(messages.recv().await.unwrap().parts[0], number.to_be_bytes());
+        }
+    };
+    tokio::task::LocalSet::new().run_until(spawn_all).await;
+}
+
 /// The callers begin before their connection is ready, so they first wait in a line.
 #[test]
 fn a_line_ends_although_each_of_its_callers_calls_again() {
