@@ -176,6 +176,24 @@ fn waiting_requests_keep_the_order_of_their_keys_and_leave_no_place_idle() {
     }
 }
 
+/// The request by key takes back the grants behind it at each step, although it gets none before the first request has left.
+#[test]
+fn a_request_that_tries_too_early_in_a_pool_is_not_woken_again_until_an_earlier_one_has_left() {
+    let mut scene = Scene::new(1, 3, false);
+    for (number, key) in (0..).zip([None, None, None, None, Some(0), None, None]) {
+        scene.call(number, key);
+    }
+    scene.exchange();
+    (0..3).for_each(|_| scene.finish(0));
+    scene.exchange();
+    assert!(scene.caller.woken.remove(&6));
+    scene.caller.attempt(6);
+    scene.exchange();
+    assert_eq!((scene.handled, scene.caller.woken.contains(&6)), (3, false));
+    scene.work_off(4, &mut Dice(0));
+    assert_eq!(scene.handled, 7);
+}
+
 /// Returns which of three workers owns each of the first 32 keys, if the last has this weight.
 fn owners(weight: u32) -> Vec<usize> {
     let mut scene = Scene::new(3, 32, false);

@@ -202,3 +202,41 @@ fn a_call_that_is_not_polled_loses_its_place_only_once_it_holds_up_another() {
     runtime.look(1);
     assert_eq!(runtime.run(0), Some(1));
 }
+
+#[test]
+fn calls_that_give_up_between_two_looks_get_past_one_that_is_not_polled() {
+    let mut runtime = Runtime::with_looks(Caller::Serial, 1, Duration::ZERO);
+    runtime.give_room(1_000);
+    let is_accepted = |call| {
+        let is_accepted = runtime.call(1);
+        if !is_accepted {
+            runtime.cancel(call);
+        }
+        runtime.look(1);
+        is_accepted
+    };
+    assert_eq!(Vec::from_iter((1..=5).map(is_accepted)), [false, false, false, true, true]);
+}
+
+/// A quarter of the calls are never polled again. A look comes only if the queue asks for it.
+#[test]
+fn calls_that_are_never_polled_hold_up_no_other_for_ever() {
+    for (seed, kind) in (0..300).zip(KINDS.into_iter().cycle()) {
+        let (mut runtime, dice) = (Runtime::with_looks(kind, 0, Duration::ZERO), &mut Dice(seed));
+        let is_polled = |call: &usize| !call.is_multiple_of(4);
+        for _ in 0..dice.roll(20) {
+            runtime.call(dice.roll(2));
+        }
+        runtime.give_room(1_000);
+        for _ in 0..500 {
+            runtime.woken.retain(is_polled);
+            match dice.roll(8) {
+                0 if runtime.tasks.len() < 24 => _ = runtime.call(dice.roll(2)),
+                0..4 if runtime.queue.due_at(&runtime.engine).is_some() => runtime.look(1),
+                _ => _ = runtime.run(dice.roll(runtime.woken.len().max(1) as u64) as usize),
+            }
+        }
+        assert!(!runtime.waiting.keys().any(is_polled), "seed {seed}: a call hangs");
+        assert!(runtime.queue.due_at(&runtime.engine).is_none(), "seed {seed}: it goes on looking");
+    }
+}

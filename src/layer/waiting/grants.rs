@@ -17,18 +17,13 @@ use crate::state::ids::TopologyIx;
 const LOOKS_MAX: u8 = 3;
 
 impl<W: Clone> WaitQueue<W> {
-    /// Gives the grants that are due, and tells the engine how many calls wait.
+    /// Gives the grants that are due, plans the next look, and tells the engine how many calls wait.
     pub(super) fn settle(&mut self, engine: &mut Engine) {
         engine.set_calls_waiting(self.calls);
         let core = engine.core_ref();
         if !self.ready.is_empty() {
             self.grant_in_order(core);
         }
-        self.watch(core);
-    }
-
-    /// Makes a look due if one is needed.
-    pub(super) fn watch(&mut self, core: &Core) {
         if self.needs_look && self.look_at.is_none() && !self.woken.is_empty() && self.waiters.len() > 1 {
             self.look_at = Some(core.clock.now().plus(self.look_interval));
         }
@@ -94,7 +89,7 @@ impl<W: Clone> WaitQueue<W> {
     }
 
     /// Returns what keeps a waiter from trying now.
-    pub(super) fn use_grant(&mut self, ticket: Ticket) -> Option<SendError> {
+    pub(super) fn use_grant(&mut self, ticket: Ticket, had_grant: bool) -> Option<SendError> {
         let Waiter { line: id, caller, .. } = *self.waiters.get(&ticket)?;
         let line = self.lines.get_mut(&id)?;
         let (error, has_grant) = (line.error, line.granted.contains(&ticket));
@@ -103,8 +98,11 @@ impl<W: Clone> WaitQueue<W> {
             return None;
         }
         // A grant that it has got only now has woken it, so it will run behind those that it follows.
-        if has_grant && !self.woken.contains_key(&ticket) {
+        if has_grant && had_grant {
+            self.woken.remove(&ticket);
+            line.granted.range(ticket..).for_each(|it| _ = self.grants.remove(it));
             line.shrink_window(ticket);
+            self.ready.extend(line.granted.is_empty().then_some(id));
             self.needs_look = true;
         }
         Some(error)

@@ -6,7 +6,7 @@ use super::{Obstacle, Ticket};
 use crate::error::SendError;
 use crate::layer::goal::Route;
 
-/// Who makes a call. Outside a pool, this decides which earlier calls it must follow.
+/// Who makes a call. This decides which earlier calls of its line it must follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
     /// It makes one call at a time, as a thread or a coroutine does. It follows no call that has a grant.
@@ -33,10 +33,13 @@ pub(super) struct Line {
     pub(super) granted: BTreeSet<Ticket>,
     /// All of them, by their tasks.
     by_task: BTreeSet<(u64, Ticket)>,
-    /// Outside a pool, how many may have a grant.
+    /// How many may have a grant.
     window: usize,
     /// Whether a call was accepted since the last look.
     pub(super) has_moved: bool,
+    /// Whether a call has given up since the last was accepted, although the line was not blocked. Calls with short time limits can all
+    /// be gone at each look.
+    pub(super) has_lost_call: bool,
     /// The engine's last refusal.
     pub(super) error: SendError,
     pub(super) obstacle: Option<Obstacle>,
@@ -45,13 +48,15 @@ pub(super) struct Line {
 impl Line {
     pub(super) fn new(route: Route) -> Self {
         let (waiting, granted, by_task, has_moved, obstacle) = Default::default();
+        let window = if route.any_of.is_some() { usize::MAX } else { 1 };
         Self {
             route,
             waiting,
             granted,
             by_task,
-            window: 1,
+            window,
             has_moved,
+            has_lost_call: false,
             error: SendError::WouldBlock,
             obstacle,
         }
@@ -71,6 +76,9 @@ impl Line {
         let was_first = self.granted.remove(&ticket) || self.waiting.first() == Some(&ticket);
         self.waiting.remove(&ticket);
         caller.task().inspect(|task| _ = self.by_task.remove(&(*task, ticket)));
+        if self.route.any_of.is_some() {
+            self.window = usize::MAX;
+        }
         was_first
     }
 
@@ -81,27 +89,24 @@ impl Line {
             self.error = SendError::WouldBlock;
         }
         if self.route.pool.is_none() {
-            (self.window, self.has_moved) = (self.window.saturating_add(1), true);
+            (self.window, self.has_moved, self.has_lost_call) = (self.window.saturating_add(1), true, false);
         }
     }
 
-    /// Outside a pool, takes back the grants from a ticket on, and gives no further one until a call has left.
+    /// Takes back the grants from a ticket on, and gives no further one until a call has left.
     pub(super) fn shrink_window(&mut self, from: Ticket) {
-        if self.route.pool.is_none() {
-            self.waiting.extend(self.granted.extract_if(from.., |_| true));
-            self.window = self.granted.len().max(1);
-        }
+        self.waiting.extend(self.granted.extract_if(from.., |_| true));
+        self.window = self.granted.len().max(1);
     }
 
     /// Returns whether a further call may get a grant. In a pool, it also needs a place.
     pub(super) fn has_grant_left(&self) -> bool {
-        self.obstacle.is_none() && (self.granted.len() < self.window || self.route.any_of.is_some())
+        self.obstacle.is_none() && self.granted.len() < self.window
     }
 
     /// Returns whether a call with a grant must still follow an earlier one.
     pub(super) fn is_too_early(&self, ticket: Ticket, caller: Caller) -> bool {
         match caller {
-            _ if self.route.pool.is_some() => false,
             Caller::Single => false,
             Caller::Serial(_) => self.granted.first().is_some_and(|first| *first < ticket),
             Caller::Parallel(task) => self.by_task.range((task, Ticket(0))..(task, ticket)).next().is_some(),
@@ -110,7 +115,8 @@ impl Line {
 
     /// Returns whether its woken calls may keep another call waiting. In a pool, that can be one of any line.
     pub(super) fn is_held_up(&self) -> bool {
-        self.route.pool.is_some() || (self.obstacle.is_none() && !self.has_moved && !self.waiting.is_empty())
+        let is_wanted = self.has_lost_call || !self.waiting.is_empty();
+        self.route.pool.is_some() || (self.obstacle.is_none() && !self.has_moved && is_wanted)
     }
 
     /// Returns whether a new call would get a grant and could try at once.

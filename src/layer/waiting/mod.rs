@@ -150,8 +150,10 @@ impl<W: Clone> WaitQueue<W> {
         let core = engine.core_ref();
         self.follow_places(core);
         ticket.inspect(|ticket| _ = self.woken.remove(ticket));
-        if let Some(waiter) = ticket.and_then(|it| self.waiters.get_mut(&it)) {
+        let mut had_grant = false;
+        if let Some((ticket, waiter)) = ticket.and_then(|it| Some((it, self.waiters.get_mut(&it)?))) {
             waiter.waker.clone_from(waker);
+            had_grant = self.lines[&waiter.line].granted.contains(&ticket);
         } else if !self.waiters.is_empty() {
             let filing = Filing::of(core, &self.hasher, goal, self.issued);
             let (route, awaited) = self.route(core, &filing);
@@ -163,8 +165,8 @@ impl<W: Clone> WaitQueue<W> {
         // A hasty call shortens the start even while it waits behind others.
         let is_early =
             matches!(goal, Goal::Call { to, timeout, .. } if self.start.holds_back(engine, to, timeout));
-        if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket)) {
-            self.watch(engine.core_ref());
+        if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket, had_grant)) {
+            self.settle(engine);
             return Some(error);
         }
         let error = SendError::RouteNotConnected(NoRoute::Unavailable);
@@ -211,7 +213,9 @@ impl<W: Clone> WaitQueue<W> {
         };
         let had_route = !matches!(std::mem::replace(&mut line.error, error), SendError::RouteNotConnected(_));
         line.obstacle = Some(obstacle);
-        line.shrink_window(Ticket(0));
+        if line.route.pool.is_none() {
+            line.shrink_window(Ticket(0));
+        }
         self.blocked.insert((obstacle, id));
         // The wait for a peer can have a limit of its own, which must begin for all.
         if had_route && obstacle == Obstacle::Route {
@@ -225,6 +229,9 @@ impl<W: Clone> WaitQueue<W> {
     pub fn leave(&mut self, engine: &mut Engine, ticket: Ticket, was_accepted: bool) {
         let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
         self.follow_places(core);
+        if let Some(line) = id.and_then(|id| self.lines.get_mut(&id)) {
+            line.has_lost_call |= !was_accepted && line.obstacle.is_none();
+        }
         self.remove(ticket);
         if let Some(id) = id.filter(|_| was_accepted)
             && let Some(line) = self.lines.get_mut(&id)

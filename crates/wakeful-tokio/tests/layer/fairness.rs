@@ -300,6 +300,26 @@ async fn all_free_places_of_a_pool_are_filled_in_one_pass_of_the_runtime() {
     assert_eq!((calls.join_all().await, waiting(&caller)), (vec![true; 77], 0));
 }
 
+/// `join!` begins each poll with another of its futures.
+#[test]
+fn the_requests_of_one_task_take_the_free_places_of_a_pool_in_their_order() {
+    everywhere(async |transport| {
+        let (caller, work) = (roomy(transport), channel("work"));
+        let all = servers(&caller, 1, |client| client.requests_per_member_max(8));
+        let mut requests = all[0].requests(&work);
+        let server = tokio::spawn(async move {
+            for number in 0..4 {
+                let request = requests.recv().await.unwrap();
+                assert_eq!(request.parts[0], [number]);
+                request.responder.reply(&[]).unwrap();
+            }
+        });
+        let ask = async |number: u8| caller.request(&work, &[&[number]], LONG).await.is_ok();
+        assert_eq!(tokio::join!(ask(0), ask(1), ask(2), ask(3)), (true, true, true, true));
+        server.await.unwrap();
+    });
+}
+
 #[test]
 fn the_jobs_of_an_idle_owner_pass_the_backlogs_of_the_others() {
     everywhere(async |transport| {
