@@ -88,8 +88,8 @@ impl<W: Clone> WaitQueue<W> {
         self.next_of(id)
     }
 
-    /// Returns what keeps a waiter from trying now.
-    pub(super) fn use_grant(&mut self, ticket: Ticket, had_grant: bool) -> Option<SendError> {
+    /// Returns what keeps a waiter from trying now. `was_granted` tells whether it had its grant before this attempt.
+    pub(super) fn use_grant(&mut self, ticket: Ticket, was_granted: bool) -> Option<SendError> {
         let Waiter { line: id, caller, .. } = *self.waiters.get(&ticket)?;
         let line = self.lines.get_mut(&id)?;
         let (error, has_grant) = (line.error, line.granted.contains(&ticket));
@@ -98,7 +98,7 @@ impl<W: Clone> WaitQueue<W> {
             return None;
         }
         // A grant that it has got only now has woken it, so it will run behind those that it follows.
-        if has_grant && had_grant {
+        if has_grant && was_granted {
             self.woken.remove(&ticket);
             line.granted.range(ticket..).for_each(|it| _ = self.grants.remove(it));
             line.shrink_window(ticket);

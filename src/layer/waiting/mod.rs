@@ -150,10 +150,10 @@ impl<W: Clone> WaitQueue<W> {
         let core = engine.core_ref();
         self.follow_places(core);
         ticket.inspect(|ticket| _ = self.woken.remove(ticket));
-        let mut had_grant = false;
+        let mut was_granted = false;
         if let Some((ticket, waiter)) = ticket.and_then(|it| Some((it, self.waiters.get_mut(&it)?))) {
             waiter.waker.clone_from(waker);
-            had_grant = self.lines[&waiter.line].granted.contains(&ticket);
+            was_granted = self.lines[&waiter.line].granted.contains(&ticket);
         } else if !self.waiters.is_empty() {
             let filing = Filing::of(core, &self.hasher, goal, self.issued);
             let (route, awaited) = self.route(core, &filing);
@@ -165,7 +165,7 @@ impl<W: Clone> WaitQueue<W> {
         // A hasty call shortens the start even while it waits behind others.
         let is_early =
             matches!(goal, Goal::Call { to, timeout, .. } if self.start.holds_back(engine, to, timeout));
-        if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket, had_grant)) {
+        if let Some(error) = ticket.and_then(|ticket| self.use_grant(ticket, was_granted)) {
             self.settle(engine);
             return Some(error);
         }
