@@ -23,7 +23,7 @@ pub(crate) struct Attempt<'a> {
     state: &'a Lock,
     goal: Goal<'a>,
     ticket: Option<Ticket>,
-    /// The task that has begun the call, once that matters. It may pass the future on.
+    /// The task that first asked the queue. The call keeps its order among those of that task, even if the future moves to another.
     caller: Option<Caller>,
     deadline: Option<(Instant, Ticket)>,
     pub(crate) refusal: Option<Refusal>,

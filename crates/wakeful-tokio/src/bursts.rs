@@ -39,7 +39,7 @@ impl Bursts {
         self.has_call_since_turn && self.was_one_way && self.lone_calls_missing == LONE_CALLS_MIN
     }
 
-    /// Returns whether that is so, and the clock has not ticked since.
+    /// Returns whether a one-way burst goes on: the clock has not ticked since its last call.
     #[inline]
     pub(crate) fn is_under_way(&self, now: i64) -> bool {
         now - self.sent_at < TURN_NANOS && self.is_one_way()

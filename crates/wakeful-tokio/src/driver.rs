@@ -152,6 +152,7 @@ impl Driver {
         // Even without a handler, a turn can run the user's code: rustls and tungstenite call the logger directly.
         let report = self.state.lend(|State { engine, host }| {
             let mut end = None;
+            // Only a wait for this turn counts, and not an earlier one.
             self.state.take_awaited();
             loop {
                 // `turn_for` would fill the queues with a flood, behind which a quiet peer's record must wait.

@@ -40,8 +40,8 @@ const WAIT_MAX: Duration = Duration::from_hours(365 * 24);
 /// behind larger ones. And on a runtime with several workers, a call can pass those of other tasks once they are woken.
 ///
 /// A future that is woken but not polled loses its place if it holds up another for about 30 ms, until its next poll. So a pinned call
-/// in a `select!` whose other arm is busy does not hold up other calls. A task that yields can begin its concurrent calls in any order.
-/// If the order matters, await each call before you begin the next.
+/// in a `select!` whose other arm is busy does not hold up other calls. Concurrent calls of a task that has used up tokio's budget
+/// can begin in any order. If the order matters, await each call before you begin the next.
 ///
 /// When the first peer of a client or mesh node becomes ready, calls by channel or key wait for the other dials that are under way: for at
 /// most 100 ms, and a tenth of their time-out. So a burst at the start is spread over all peers.

@@ -10,7 +10,7 @@ const REST_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Default)]
 pub(crate) struct Rests {
-    /// The ends of the first and the last of the latest turns, if all of them have only held up a burst.
+    /// While one turn after another only holds up a burst: when the first of them ended, and when the latest did.
     span: Option<(Instant, Instant)>,
 }
 

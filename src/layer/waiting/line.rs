@@ -33,13 +33,13 @@ pub(super) struct Line {
     pub(super) granted: BTreeSet<Ticket>,
     /// All of them, by their tasks.
     by_task: BTreeSet<(u64, Ticket)>,
-    /// How many may have a grant.
+    /// How many may have a grant. For any member of a pool, only the free places limit that, unless a call has tried too early.
     window: usize,
-    /// Whether a call was accepted since the last look.
+    /// Outside a pool, whether a call was accepted since the last look.
     pub(super) has_moved: bool,
     /// Whether a call has given up since the last was accepted, although the line was not blocked. Calls with short time limits can all
     /// be gone at each look.
-    pub(super) has_lost_call: bool,
+    pub(super) has_cancellation: bool,
     /// The engine's last refusal.
     pub(super) error: SendError,
     pub(super) obstacle: Option<Obstacle>,
@@ -56,7 +56,7 @@ impl Line {
             by_task,
             window,
             has_moved,
-            has_lost_call: false,
+            has_cancellation: false,
             error: SendError::WouldBlock,
             obstacle,
         }
@@ -89,7 +89,8 @@ impl Line {
             self.error = SendError::WouldBlock;
         }
         if self.route.pool.is_none() {
-            (self.window, self.has_moved, self.has_lost_call) = (self.window.saturating_add(1), true, false);
+            (self.window, self.has_moved, self.has_cancellation) =
+                (self.window.saturating_add(1), true, false);
         }
     }
 
@@ -115,7 +116,7 @@ impl Line {
 
     /// Returns whether its woken calls may keep another call waiting. In a pool, that can be one of any line.
     pub(super) fn is_held_up(&self) -> bool {
-        let is_wanted = self.has_lost_call || !self.waiting.is_empty();
+        let is_wanted = self.has_cancellation || !self.waiting.is_empty();
         self.route.pool.is_some() || (self.obstacle.is_none() && !self.has_moved && is_wanted)
     }
 

@@ -4,8 +4,8 @@
 //! *obstacle*. An event unblocks only the lines whose obstacle it can have cleared, so a turn costs nothing for the others.
 //!
 //! A waiter of a line that is not blocked gets a *grant*, and is woken. Outside a pool, the oldest waiters have the grants, as many as the
-//! line's *window*. It is one after a refusal, and grows by one with each accepted call. So scarce room goes to the oldest call, and a line
-//! with plenty of room ends quickly, although its callers call again. A call with a grant still follows some earlier ones: see [`Caller`].
+//! line's *window*. It is one after a refusal, and grows by one with each accepted call. So scarce room goes to the oldest call, and plenty of
+//! room soon goes to all. A call with a grant still follows some earlier ones: see [`Caller`].
 //! If it tries too early, the window shrinks to the calls before it, and the others are woken again in their order.
 //!
 //! A line that can use any member of a pool has one grant for each free place, so all are filled at once. A pool's other lines have one.
@@ -230,7 +230,7 @@ impl<W: Clone> WaitQueue<W> {
         let (core, id) = (engine.core_ref(), self.waiters.get(&ticket).map(|it| it.line));
         self.follow_places(core);
         if let Some(line) = id.and_then(|id| self.lines.get_mut(&id)) {
-            line.has_lost_call |= !was_accepted && line.obstacle.is_none();
+            line.has_cancellation |= !was_accepted && line.obstacle.is_none();
         }
         self.remove(ticket);
         if let Some(id) = id.filter(|_| was_accepted)
